@@ -18,6 +18,7 @@ from controlplane.services.clouds import CloudVms
 from controlplane.services.identity.login_methods import ExternalLogins
 from controlplane.services.node.off_plans import StandbyPlans
 from controlplane.services.pricing import Pricing
+from controlplane.services.vm.upcoming import MemberStarts
 from shared.model import Record, Vm
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.clouds import Cloud
@@ -125,7 +126,10 @@ INSTALLED: dict[str, OnFirstUse | None] = {
         paths=("routers", "floating-ips", "load-balancers"),
     ),
     "vm_groups": OnFirstUse(
-        records=(VmGroup,), paths=("vm-groups",), figures=("novacron_vm_group_degraded",)
+        records=(VmGroup,),
+        paths=("vm-groups",),
+        ports=(MemberStarts,),
+        figures=("novacron_vm_group_degraded",),
     ),
     "schedules": OnFirstUse(records=(VmSchedule,), paths=("schedules",)),
     "traces": ALWAYS,

@@ -11,6 +11,7 @@ from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.services.context import Context, Principal
 from controlplane.services.schemas.price_views import CloudOffer
 from controlplane.services.schemas.requests import NewVm
+from controlplane.services.vm.upcoming import start_notes
 from controlplane.state import ClusterState
 from shared.derived.states import VmAction
 from shared.errors import FieldError
@@ -40,7 +41,8 @@ def action_command(
         return context.ports[CloudVms].action(principal, vm, action)
     if action is VmAction.DELETE:
         return DeleteVm(vm_id=vm.id, by=principal.author)
-    return ActOnVm(vm_id=vm.id, action=action, by=principal.author, deadline_s=deadline_s)
+    by, notes = principal.author, start_notes(context, vm, action)
+    return ActOnVm(vm_id=vm.id, action=action, by=by, deadline_s=deadline_s, notes=notes)
 
 
 def cloud_offers(context: Context, tenant: str, new: NewVm) -> tuple[CloudOffer, ...]:

@@ -183,6 +183,21 @@ class VmGroupsResource(Resource):
             "POST", f"/api/v1/vm-groups/{segment(vm_group)}/actions/release", None, {}, **options
         ).decode(VmGroupView)
 
+    def release_member(
+        self, vm_group: str, vm: str, **options: Unpack[WriteOptions]
+    ) -> VmGroupView:
+        """Make a member an ordinary VM; the group adds another if it then has too few.
+
+        ``POST /api/v1/vm-groups/{vm_group}/members/{vm}/actions/release``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/vm-groups/{segment(vm_group)}/members/{segment(vm)}/actions/release",
+            None,
+            {},
+            **options,
+        ).decode(VmGroupView)
+
     def list_addresses(self, vm_group: str) -> tuple[MemberAddress, ...]:
         """List the addresses of the ready members.
 

@@ -107,6 +107,8 @@ def run_operations(
         bodies = [each.answer.body for each in started]
         if output.form is not Format.JSON:
             output.names([each.operation.id for each in started])
+            for each in started:
+                _tell_notes(invocation, each.name, each.operation)
     if output.form is Format.JSON:
         _print_json(output, bodies, single=len(names) == 1 and not as_list)
     if failures:
@@ -170,8 +172,7 @@ def _await_all(
                 check(each.name, operation)
             if output.form is not Format.JSON:
                 done(each.name, operation)
-                for note in operation.notes:
-                    invocation.terminal.tell(printable(f"{each.name}: {note}"))
+                _tell_notes(invocation, each.name, operation)
         except Detached as error:
             rest = [later.operation for later in started[index:]]
             command = resume(*(operation.id for operation in rest))
@@ -179,6 +180,11 @@ def _await_all(
         except CliError as error:
             failures.append((each.name, error))
     return bodies
+
+
+def _tell_notes(invocation: Invocation, name: str, operation: OperationView) -> None:
+    for note in operation.notes:
+        invocation.terminal.tell(printable(f"{name}: {note}"))
 
 
 def _detached_from_submitting(

@@ -180,6 +180,23 @@ def roll_back_group(invocation: Invocation, name: str, form: str | None) -> None
     changes.show_changed(output, answer, VmGroupView, _summary)
 
 
+@vm_group.command("release")
+@click.argument("name", metavar="VM-GROUP")
+@click.argument("vms", metavar="VM...", nargs=-1, required=True)
+@pass_invocation
+def release_members(invocation: Invocation, name: str, vms: tuple[str, ...]) -> None:
+    """Take members out of a VM group, and keep them as ordinary VMs.
+
+    The count stays, so the group adds members if it then has too few.
+    """
+
+    def release(vm: str) -> None:
+        invocation.client.post(path_of(_GROUPS, name, "members", vm, "actions", "release"))
+        invocation.terminal.print(f"{vm} is an ordinary VM now")
+
+    for_each(vms, release)
+
+
 @vm_group.command("rm")
 @click.argument("names", metavar="VM-GROUP...", nargs=-1, required=True)
 @click.option("--keep-vms", is_flag=True, help="Keep the members as ordinary VMs.")

@@ -179,13 +179,14 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
     """Returns the id of the operation. Raises NotFound, StateConflict.
 
     A repeated request gets the operation in progress: all open operations on one VM must fit into
-    the transaction that ends them.
+    the transaction that ends them. A new operation gets the ``notes``.
     """
 
     vm_id: str
     action: VmAction
     by: Author
     deadline_s: float = 60.0
+    notes: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> str:
         before = transaction.vm(self.vm_id)
@@ -209,7 +210,10 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
             request_number=vm.request_number + (1 if request is not None else 0),
             status=status,
         )
+        since = transaction.savepoint() if self.notes else None
         operation_id = self._operation(transaction, vm, request)
+        if since is not None:
+            transaction.add_notes(since, self.notes)
         transaction.audit(f"vm.{self.action}", vm.id, self.by, vm.tenant)
         transaction.event(f"vm.{self.action}_requested", vm.id, self.by, tenant=vm.tenant)
         put_vm(transaction, after_power_request(transaction, changed))

@@ -8,9 +8,19 @@ from controlplane.features.vm_groups.reconcilers.members import MaintainGroups
 from controlplane.features.vm_groups.reconcilers.scaling import AutoscaleGroups
 from controlplane.features.vm_groups.routes import ROUTES
 from controlplane.features.vm_groups.services.groups import VM_GROUP_KIND
-from controlplane.features.vm_groups.services.views import pending_actions, upcoming_of
+from controlplane.features.vm_groups.services.views import (
+    pending_actions,
+    start_warnings,
+    upcoming_of,
+)
+from controlplane.ports.registry import Ports
 from controlplane.services.extensions import Checks
+from controlplane.services.vm.upcoming import MemberStarts
 from shared.records.vm_groups import VmGroup
+
+
+def _defaults(ports: Ports) -> None:
+    ports[MemberStarts] = MemberStarts(start_warnings)
 
 
 def _on_replica(setup: ReplicaSetup) -> None:
@@ -29,6 +39,7 @@ FEATURE = Feature(
     checks=Checks(caller=check_groups),
     upcoming=upcoming_of,
     pending=pending_actions,
+    defaults=_defaults,
     on_replica=_on_replica,
     on_term=_on_term,
 )

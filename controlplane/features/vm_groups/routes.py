@@ -25,6 +25,11 @@ ROUTES: tuple[Route, ...] = (
         groups.release_group,
         "Delete a VM group, and keep its members as ordinary VMs",
     ),
+    post(
+        f"{_GROUP}/members/{{vm}}/actions/release",
+        groups.release_member,
+        "Make a member an ordinary VM; the group adds another if it then has too few",
+    ),
     get(f"{_GROUP}/addresses", load.list_addresses, "List the addresses of the ready members"),
     get(f"{_GROUP}/load", load.get_load, "Get the members' CPU use, and a suggested schedule"),
 )

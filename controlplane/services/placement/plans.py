@@ -31,6 +31,7 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.spec.validation import check_new_vm, new_vm_faults
 from controlplane.services.spec.vm_changes import change_command, check_change
+from controlplane.services.vm.upcoming import start_notes
 from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
@@ -123,7 +124,9 @@ async def plan_action(
     revision = cluster_revision(context.state)
     await dry_run(context, action_command(context, principal, vm, action, deadline_s))
     if action is VmAction.START and vm.cloud is None:
-        return plan_view("vm.start", (await _planned_start(context, principal, vm),), revision)
+        start = await _planned_start(context, principal, vm)
+        notes = (*start.notes, *start_notes(context, vm, action))
+        return plan_view("vm.start", (replace(start, notes=notes),), revision)
     return plan_view(f"vm.{action}", (planned_vm(context, vm, action, None),), revision)
 
 

@@ -7,10 +7,11 @@ from functools import partial
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
 from controlplane.features.vm_groups.commands.groups import Autoscale, NoteProblem
-from shared.model import DEFAULT_TENANT
+from shared.model import DEFAULT_TENANT, ObservedPower, Power, Vm
 from shared.records.identity import Role
 from shared.records.vm_groups import Scaling, VmGroup
 from tests.console.accessibility import barriers
@@ -103,6 +104,25 @@ def test_a_member_links_its_group_and_both_say_what_happens_next(
     served.apply(NoteProblem(group_id=group(served).id, problem="<i>no quota</i>"))
     expect(page.get_by_role("alert")).to_have_text("<i>no quota</i>")
     expect(page.get_by_text("Is degraded: <i>no quota</i>")).to_be_visible()
+
+
+def test_a_start_warns_of_the_deletion_and_a_member_can_be_released(
+    served: ServedWorld, open_page: Open
+) -> None:
+    vm = served.call(served.world.state.named, Vm, "mail-2", DEFAULT_TENANT)
+    status = replace(vm.status, attempt=None, power_seen=ObservedPower.SHUT_OFF)
+    stopped = replace(vm, spec=replace(vm.spec, power=Power.STOPPED), status=status)
+    served.call(served.world.state.put, stopped, served.world.state.revision)
+    page = open_page(served, "/vms/mail-2")
+    expect(page.get_by_text("Next: deleted if it runs again")).to_be_visible()
+
+    press(page, "Start")
+    expect(page.get_by_text("VM group mail deletes it with its disks")).to_be_visible()
+
+    page.get_by_role("link", name="mail", exact=True).click()
+    press(row(page, "mail-2"), "Release")
+    press(page.get_by_role("dialog"), "Release")
+    expect(row(page, "mail-2")).to_have_count(0)
 
 
 @pytest.mark.long

@@ -182,8 +182,8 @@ RULES: dict[str, Needs] = {
         for item in ("", f"/{{{kind.replace('-', '_')}}}")
         if method == "GET" or (method == "POST") == (not item)
     },
-    "POST /vm-groups/{vm_group}/actions/rollback": CHANGE,
-    "POST /vm-groups/{vm_group}/actions/release": CHANGE,
+    **{f"POST /vm-groups/{{vm_group}}/actions/{verb}": CHANGE for verb in ("rollback", "release")},
+    "POST /vm-groups/{vm_group}/members/{vm}/actions/release": CHANGE,
     "GET /vm-groups/{vm_group}/addresses": READ,
     "GET /vm-groups/{vm_group}/load": READ,
     "GET /schedules": READ,

@@ -341,6 +341,7 @@ export interface Answers {
   "POST /cluster/certificate/actions/renew": CertificateView;
   "POST /vm-groups/{}/actions/rollback": VmGroupView;
   "POST /vm-groups/{}/actions/release": VmGroupView;
+  "POST /vm-groups/{}/members/{}/actions/release": VmGroupView;
   "GET /vm-groups/{}/addresses": MemberAddresses;
   "GET /vm-groups/{}/load": GroupLoadView;
   "GET /schedules/{}/plan": SchedulePlan;

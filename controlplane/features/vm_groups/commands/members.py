@@ -1,4 +1,4 @@
-"""Takes one step of a VM group's plan, after planning again in the transaction."""
+"""Changes the members of VM groups: by a step of the plan, or by a user's release of one."""
 
 from __future__ import annotations
 
@@ -9,6 +9,7 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import delete_named
 from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.vms import ActOnVm, CreateVm, DeleteVm
 from controlplane.features.vm_groups.commands.groups import delete_seeds
 from controlplane.features.vm_groups.commands.plan import (
@@ -89,8 +90,7 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             DeleteVm(vm_id=vm.id, by=by).decide(transaction)
             return
         if action is Action.RELEASE:
-            transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["group"])
-            put_vm(transaction, replace(vm, member=None))
+            _release(transaction, vm, by)
             return
         if action is Action.SHUT_DOWN:
             assert member.removal is not None, "the notice period comes first"
@@ -119,6 +119,35 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             replaced = (*recent_replacements(group, now), now)
             transaction.put(replace(group, status=replace(group.status, replaced=replaced)))
         put_vm(transaction, replace(transaction.vm(vm.id), member=member))
+
+
+class ReleaseMember(Struct, frozen=True, kw_only=True, tag="release_member"):
+    """Makes a member an ordinary VM, which also ends its removal. Returns the group's id.
+
+    Raises NotFound, StateConflict, UpgradeUnfinished.
+    """
+
+    group_id: str
+    vm_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, REVIEW_LEVEL, "the release of a member")
+        group, vm = transaction.resource(VmGroup, self.group_id), transaction.vm(self.vm_id)
+        if vm.deleting:
+            raise StateConflict(f"{vm.name!r} is being deleted")
+        if vm.member is None:
+            raise StateConflict(f"{vm.name!r} is in no VM group")
+        if vm.member.group != group.id:
+            raise StateConflict(f"{vm.name!r} is a member of VM group {vm.member.group_name!r}")
+        transaction.audit("vm.change", vm.id, self.by, vm.tenant)
+        _release(transaction, vm, self.by)
+        return group.id
+
+
+def _release(transaction: Transaction, vm: Vm, by: Author) -> None:
+    transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["group"])
+    put_vm(transaction, replace(vm, member=None))
 
 
 def member_spec(group: VmGroup, version: GroupVersion) -> VmSpec:

@@ -12,6 +12,7 @@ from datetime import datetime, timedelta
 from itertools import chain
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author
 from controlplane.features.vm_groups.commands.states import Ages, Member, MemberState, Situation
@@ -153,6 +154,18 @@ class Planner:
     def replaced_next(self) -> Member | None:
         """Return the member that is replaced if it keeps failing."""
         return None if self._fail_together() else self._longest_failing()
+
+    def why_deleted_if_started(self, member: Member) -> str:
+        """Return why a stopped or paused member would be deleted once it runs; empty if not."""
+        if member.vm.protected or self._group.keeps_vms:
+            return ""
+        if self.is_outdated(member):
+            return "it is outdated"
+        state = MemberState.READY if member.membership.was_ready else MemberState.STARTING
+        started = replace(member, state=state, kept="", age_s=self._times.settle_s)
+        members = [started if other is member else other for other in self._members]
+        is_surplus = started in Planner(self._group, members, self._around).surplus()
+        return "the group has enough members" if is_surplus else ""
 
     def frees_capacity(self) -> bool:
         """Return whether a member is leaving, so that its quota and capacity are free soon."""

@@ -17,6 +17,7 @@ from controlplane.features.vm_groups.commands.groups import (
     count_faults,
     is_same,
 )
+from controlplane.features.vm_groups.commands.members import ReleaseMember
 from controlplane.features.vm_groups.schemas import (
     NewVmGroup,
     ScalingPatch,
@@ -32,7 +33,7 @@ from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity
 from controlplane.services.placement.plans import plan_create
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
-from controlplane.services.scope import needs
+from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.spec.validation import name_faults
 from shared.errors import FieldError, QuotaExceeded, RuleViolated, ValidationFailed
 from shared.records.spec_patch import merged
@@ -145,6 +146,20 @@ async def release_group(context: Context, principal: Principal, reference: str) 
     await context.execute(DeleteVmGroup(group_id=group.id, keep_vms=True, by=principal.author))
     released = replace(group, deleting=True, keeps_vms=True)
     return group_view(context.state, released, context.clock.now())
+
+
+@needs(*_WRITES)
+async def release_member(
+    context: Context, principal: Principal, reference: str, vm_reference: str
+) -> VmGroupView:
+    """Make a member an ordinary VM, and return its group.
+
+    Raises Forbidden, NotFound, StateConflict, UpgradeUnfinished, and what committing raises.
+    """
+    group = find_group(context, principal, reference)
+    vm = find_any_vm(context, principal, vm_reference).record
+    command = ReleaseMember(group_id=group.id, vm_id=vm.id, by=principal.author)
+    return item_after(context, VM_GROUP_KIND, await context.execute(command))
 
 
 def find_group(context: Context, principal: Principal, reference: str) -> VmGroup:

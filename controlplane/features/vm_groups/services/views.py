@@ -22,7 +22,7 @@ from controlplane.services.schemas.upcoming import UpcomingAction
 from controlplane.state import ClusterState
 from shared.derived.members import serving_address
 from shared.derived.states import vm_phase
-from shared.model import Vm
+from shared.model import Power, Vm
 from shared.parts.firewall import IpProtocol
 from shared.parts.membership import CheckKind, Membership
 from shared.records.images import Image
@@ -70,6 +70,31 @@ def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
         if action := _upcoming(group, members, planner).get(vm.id):
             at = _replaced_at(group, vm.member) if action == _REPLACED else None
             yield UpcomingAction(at=at, action=action, by=author_for(group).principal)
+        elif cause := _why_deleted_if_started(vm, members, planner):
+            action = f"deleted if it runs again, because {cause}"
+            yield UpcomingAction(at=None, action=action, by=author_for(group).principal)
+
+
+def start_warnings(context: Context, vm: Vm) -> tuple[str, ...]:
+    """Return a warning if a member's group keeps it only while it does not run."""
+    group = None if vm.member is None else context.state.find(VmGroup, vm.member.group)
+    if group is None:
+        return ()
+    members, planner = plan_by_records(context.state, group, context.clock.now())
+    if not (cause := _why_deleted_if_started(vm, members, planner)):
+        return ()
+    return (
+        f"warning: once it runs, VM group {group.name} deletes it with its disks, because {cause}. "
+        f"To keep it, run novacron vm protect {vm.name} or novacron vm-group release {group.name} "
+        f"{vm.name}",
+    )
+
+
+def _why_deleted_if_started(vm: Vm, members: list[Member], planner: Planner) -> str:
+    member = next((member for member in members if member.vm.id == vm.id), None)
+    if member is None or (vm.spec.power is Power.RUNNING and not member.kept):
+        return ""
+    return planner.why_deleted_if_started(member)
 
 
 def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:

@@ -54,6 +54,8 @@ def test_group_is_created_updated_shown_and_deleted(admin):
     assert re.search(r"Next: +first to be deleted .* \(group web\)", admin.does("vm show web-1"))
     assert "deleted with their disks: web-1" in admin.fails(2, "vm-group rm web")
     assert admin.does("vm-group rm web --yes") == "web is being deleted\n"
+    assert admin.does("vm-group release web web-1") == "web-1 is an ordinary VM now\n"
+    assert "is in no VM group" in admin.fails(4, "vm-group release web web-1")
 
 
 def test_errors_name_their_options(admin):

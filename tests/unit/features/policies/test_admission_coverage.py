@@ -197,6 +197,7 @@ async def test_members_that_outlive_their_group_are_tested(world):
     await rule(world, "vm.vm_group != ''")
 
     await refused(world, "POST vm-groups/web/actions/release", {})
+    await refused(world, "POST vm-groups/web/members/web-1/actions/release", {})
     await world.call("DELETE vm-groups/web")
 
 

@@ -354,3 +354,73 @@ async def test_released_members_become_ordinary_vms(world: GroupWorld) -> None:
 
     vm = await world.call("GET vms/web-1")
     assert (vm["vm_group"], vm["status"]["phase"], len(world.state.seeds)) == (None, "Running", 0)
+
+
+async def stopped_member(world: GroupWorld) -> None:
+    """Stop the older of two members, and let the group add a third."""
+    await world.create_group(count=2)
+    world.add_ready("web-1", "web-2")
+    await world.call("POST vms/web-1/actions/stop")
+    world.report("web-1", ObservedPower.SHUT_OFF, has_result=False)
+    world.add_ready("web-3")
+
+
+@pytest.mark.parametrize(
+    ("change", "is_protected", "cause"),
+    [
+        ({"image": "two"}, False, "it is outdated"),
+        ({"count": 0}, False, "the group has enough members"),
+        ({"image": "two"}, True, ""),
+        # The member that was added for it goes.
+        ({"count": 2}, False, ""),
+    ],
+)
+async def test_start_of_a_member_that_would_be_deleted_says_so(
+    world: GroupWorld, change: dict[str, Any], is_protected: bool, cause: str
+) -> None:
+    await stopped_member(world)
+    world.image("two")
+    await world.call("PATCH vm-groups/web", change)
+    await world.call("PATCH vms/web-1", {"protected": is_protected})
+
+    upcoming = (await world.call("GET vms/web-1/upcoming"))["items"]
+    (planned,) = (await world.call("POST vms/web-1/actions/start?dry_run=true"))["vms"]
+    notes = (await world.call("POST vms/web-1/actions/start"))["notes"]
+
+    assert planned["notes"] == notes
+    assert len(notes) == len(upcoming) == bool(cause)
+    for note in notes:
+        assert cause in note
+        assert "novacron vm protect web-1" in note
+        assert "novacron vm-group release web web-1" in note
+
+
+async def test_released_member_is_never_removed_and_gets_a_successor(world: GroupWorld) -> None:
+    await world.create_group(count=2)
+    world.add_ready("web-1", "web-2")
+    await world.call("PATCH vm-groups/web", {"count": 1})
+    (removal,) = world.steps()
+    world.take(removal)
+
+    for name in ("web-2", "web-1"):
+        group = await world.call(f"POST vm-groups/web/members/{name}/actions/release")
+        assert (await world.call(f"GET vms/{name}"))["vm_group"] is None
+
+    assert (group["members"], world.actions()) == ([], [Action.ADD])
+    with pytest.raises(StateConflict):
+        world.take(Step(Action.SHUT_DOWN, removal.vm_id))
+
+
+async def test_only_a_groups_own_member_is_released_and_only_after_the_upgrade(
+    world: GroupWorld,
+) -> None:
+    await world.create_group(count=2)
+    world.add_ready("web-1", "web-2")
+    await world.create_group(name="other", count=0)
+    await world.call("DELETE vms/web-2")
+
+    request = "POST vm-groups/{}/members/{}/actions/release".format
+    assert "a member of VM group 'web'" in await world.conflict(request("other", "web-1"))
+    assert "is being deleted" in await world.conflict(request("web", "web-2"))
+    world.state.put(replace(world.state.cluster(), schema_level=6), world.state.revision)
+    assert (await world.call(request("web", "web-1"), status=409))["code"] == "upgrade_unfinished"

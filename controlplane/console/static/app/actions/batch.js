@@ -3,7 +3,7 @@
 import { newKey, send } from "../core/api.js";
 import { counted } from "../core/format.js";
 import { forbidden } from "../core/session.js";
-import { notifyFailure } from "../parts/notices.js";
+import { notifyFailure, notifyWarnings } from "../parts/notices.js";
 import { ask } from "../parts/overlay.js";
 
 /** @import { BatchActionInput, VmRow } from "../api" */
@@ -54,7 +54,8 @@ export function runBatch(verb, vms) {
       const part = vms.slice(start, start + SIZE_MAX);
       const order = { action: verb.id, vms: part.map((vm) => vm.id) };
       const answer = await send("POST", "/batches", order, { key: `${key}-${start}` });
-      for (const { vm_name: name, problem } of answer.items) {
+      for (const { vm_name: name, problem, operation } of answer.items) {
+        if (verb.id === "start") notifyWarnings(name, operation?.notes);
         if (problem) refused.push({ message: `${name}: ${problem.detail || problem.title}` });
       }
     }

@@ -5,10 +5,10 @@ import { newKey, send } from "../core/api.js";
 import { loaded } from "../core/modules.js";
 import { consoleTab, go } from "../core/router.js";
 import { forbidden, may } from "../core/session.js";
-import { attempt } from "../parts/notices.js";
+import { attempt, notifyWarnings } from "../parts/notices.js";
 import { ask, openDialog } from "../parts/overlay.js";
 
-/** @import { VmRow } from "../api" */
+/** @import { OperationView, VmRow } from "../api" */
 /** @typedef {import("../parts/overlay.js").Item & {id: string}} Action */
 /** @typedef {{id: string, name: string}} Vm */
 /** @typedef {import("../parts/icon.js").IconName} IconName */
@@ -41,7 +41,10 @@ const AT_CLOUD = new Set(["start", "shutdown", "reboot", "stop", "delete"]);
 export function power(vm, verb) {
   const label = POWER[verb]?.label ?? verb;
   const key = newKey();
-  const run = () => send("POST", `/vms/${vm.id}/actions/${verb}`, {}, { key });
+  const run = async () => {
+    const answer = await send("POST", `/vms/${vm.id}/actions/${verb}`, {}, { key });
+    notifyWarnings(vm.name, /** @type {OperationView} */ (answer).notes);
+  };
   if (!CUTS.has(verb)) return attempt(`${label}: ${vm.name}`, run);
   ask({
     title: `${label} ${vm.name}?`,

@@ -23,7 +23,7 @@ import {
   ProblemBand,
 } from "../parts/page.js";
 import { Table } from "../parts/table.js";
-import { groupActions } from "./automation/vm_group_actions.js";
+import { groupActions, notWritable, releaseMember } from "./automation/vm_group_actions.js";
 import { GroupState, readyText, scalingText } from "./automation/vm_groups.js";
 
 /** @import { GroupMemberView, PeakView, VmGroupView } from "../api" */
@@ -132,8 +132,8 @@ function Details({ group }) {
       members.length
         ? h(
             Table,
-            { titles: ["VM", "State", "Address", "Version", "Next"], label: "Members" },
-            members.map(memberRow),
+            { titles: ["VM", "State", "Address", "Version", "Next", ""], label: "Members" },
+            members.map((member) => memberRow(group, member)),
           )
         : h("p", { class: "quiet" }, "None."),
     ),
@@ -142,8 +142,10 @@ function Details({ group }) {
   ];
 }
 
-/** @param {GroupMemberView} member */
-function memberRow({ vm, vm_name, state, detail, kept, address, version, next }) {
+/** @param {VmGroupView} group @param {GroupMemberView} member */
+function memberRow(group, member) {
+  const { vm, vm_name, state, detail, kept, address, version, next } = member;
+  const onClick = () => releaseMember(group, member);
   const [look, word] = STATES[state] ?? ["idle", state];
   const notes = [detail, kept !== state && kept].filter(Boolean).join("; ");
   return h(
@@ -154,6 +156,7 @@ function memberRow({ vm, vm_name, state, detail, kept, address, version, next })
     h("td", null, h("span", { class: "mono" }, address || "–")),
     h("td", null, version),
     h("td", null, sentence(next) || "–"),
+    h("td", null, h(Button, { not: notWritable(), onClick }, "Release")),
   );
 }
 

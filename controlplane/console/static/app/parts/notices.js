@@ -29,6 +29,11 @@ export function notifyFailure(about, problem) {
   notices.value = [...others, { id: ++lastId, about, problem }];
 }
 
+/** Show the notes of an accepted request. @param {string} about @param {string[]} [notes] */
+export function notifyWarnings(about, notes) {
+  if (notes?.length) notifyFailure(about, { message: notes.join("; ") });
+}
+
 /**
  * Do something, and show its failure. Returns whether it worked.
  * @param {string} about

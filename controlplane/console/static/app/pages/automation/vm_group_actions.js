@@ -230,6 +230,18 @@ function release({ id, name }) {
   });
 }
 
+/** @param {VmGroupView} group @param {GroupMemberView} member */
+export function releaseMember({ id, name }, { vm, vm_name }) {
+  ask({
+    title: `Release ${vm_name} from ${name}?`,
+    text:
+      "It becomes an ordinary VM, which the group no longer replaces or deletes. The group adds " +
+      "a member if it then has too few.",
+    verb: "Release",
+    run: () => send("POST", `/vm-groups/${segment(id)}/members/${segment(vm)}/actions/release`),
+  });
+}
+
 /** @param {GroupMemberView[]} members */
 function deletable(members) {
   return members.filter(({ kept }) => !kept).map(({ vm_name }) => vm_name);
