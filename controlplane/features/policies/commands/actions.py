@@ -114,9 +114,11 @@ class React(Struct, frozen=True, kw_only=True):
     def _act(self, transaction: Transaction, rule: EventRule, by: Author) -> str:
         """Return the id of the action's operation."""
         command, target = self.reaction.command, self.reaction.object
-        if rule.action.is_on_node and not (node := transaction.node(target)).cordoned:
-            # Also for a drain, which would cordon later: the next event must count this node.
-            put_cordon(transaction, node, by, cordoned=True, reason=cordon_reason(by))
+        if rule.action.is_on_node and not _has_rules_reason(node := transaction.node(target)):
+            # Also for a drain, which would cordon later, or keep a person's reason: the next event
+            # must count this node.
+            earlier = f" (before: {node.cordon_reason})" if node.cordon_reason else ""
+            put_cordon(transaction, node, by, cordoned=True, reason=cordon_reason(by) + earlier)
             transaction.audit("node.cordoned", node.id, by)
         if command is not None:
             return command.decide(transaction)
@@ -203,8 +205,21 @@ def is_due(rule: EventRule, event: Event, now: datetime) -> bool:
 
 
 def cordoned_by_rules(records: RecordView) -> list[Node]:
-    """Return the nodes that rules keep cordoned; a person takes one over with another reason."""
-    return [node for node in records.nodes() if node.cordon_reason.startswith(AUTHOR)]
+    """Return the nodes that rules keep cordoned, or are draining.
+
+    A person takes a cordon over with another reason.
+    """
+
+    def is_drained_by_rule(node: Node) -> bool:
+        operations = records.operations_on(node.id)
+        return any(op.kind == DRAIN and op.by.startswith(AUTHOR) for op in operations)
+
+    cordoned = (node for node in records.nodes() if node.cordoned)
+    return [node for node in cordoned if _has_rules_reason(node) or is_drained_by_rule(node)]
+
+
+def _has_rules_reason(node: Node) -> bool:
+    return node.cordon_reason.startswith(AUTHOR)
 
 
 class AdvanceRules(Struct, frozen=True, kw_only=True):

@@ -34,11 +34,40 @@ from shared.records.policies import EventRule, RuleAction, RuleState
 
 _WRITE = write_permission(EventRule)
 _ALERT_NAME = re.compile(r"""event\.data\.rule\s*==\s*['"](\w+)['"]""")
+_ALL = frozenset(RuleAction)
+_SAVING = frozenset({RuleAction.SNAPSHOT, RuleAction.BACKUP})
+_OF_ENROLMENT = _ALL, "the event belongs to an enrolment, and has no node"
+# By kind of event: the actions that cannot follow it, and why.
+_IMPOSSIBLE: dict[str, tuple[frozenset[RuleAction], str]] = {
+    "vm.delete_requested": (
+        _SAVING,
+        "the deletion has begun by then; use a backup plan, or novacron vm protect",
+    ),
+    "vm.deleted": (_ALL, "the VM no longer exists"),
+    "vm.gone": (_ALL, "the event belongs to a VM at a cloud"),
+    "node.removed": (_ALL, "the node no longer exists"),
+    "node.cordoned": (frozenset({RuleAction.CORDON}), "the node is already cordoned"),
+    "node.drain_requested": (_ALL, "the node is already being drained"),
+    "node.drained": (_ALL, "the node is already cordoned and empty"),
+    "node.admitted": _OF_ENROLMENT,
+    "node.revoked": _OF_ENROLMENT,
+    "node.waits_for_approval": _OF_ENROLMENT,
+}
+
+
+def _why_impossible(kind: str, action: RuleAction) -> str:
+    actions, why = _IMPOSSIBLE.get(kind, (frozenset(), ""))
+    return f"no {action} can follow {kind}: {why}" if action in actions else ""
 
 
 async def _faults(
-    context: Context, on: tuple[str, ...], condition: str, action: RuleAction
+    context: Context,
+    on: tuple[str, ...],
+    condition: str,
+    action: RuleAction,
+    stored: tuple[str, ...] = (),
 ) -> list[FieldError]:
+    """Return the errors of a rule. Its ``stored`` kinds only get warnings: 0.7 accepted more."""
     faults = [*await context.offload(lambda: expression_faults(condition, EVENTS, "/condition"))]
     unmatched = dict(event_kinds.unmatched_terms(on, event_kinds.EVENTS))
     subjects = ("node", "vm", "alert") if action.is_on_node else ("vm",)
@@ -49,6 +78,8 @@ async def _faults(
             kinds = ", ".join(f"{subject}.*" for subject in subjects)
             message = f"such an event has nothing to {action}: choose from {kinds}"
             faults.append(FieldError(f"/on/{index}", "not_allowed", message))
+        elif term not in stored and (why := _why_impossible(term, action)):
+            faults.append(FieldError(f"/on/{index}", "not_allowed", why))
     return faults
 
 
@@ -90,7 +121,7 @@ async def change_event_rule(
     """Change a rule and return it. Raises NotFound, ValidationFailed."""
     rule = find_item(context, principal, EVENT_RULES, reference).record
     on, condition = patch.on or rule.on, patch.condition or rule.condition
-    if faults := await _faults(context, on, condition, rule.action):
+    if faults := await _faults(context, on, condition, rule.action, rule.on):
         raise ValidationFailed(tuple(faults))
     by = principal.author
     command = ChangeEventRule(rule_id=rule.id, on=patch.on, condition=patch.condition, by=by)
@@ -109,6 +140,11 @@ async def set_state(
 
 def _warnings(rule: EventRule) -> Iterator[str]:
     yield from expression_warnings(rule.condition, EVENTS)
+    for kind in rule.on:
+        if why := _why_impossible(kind, rule.action):
+            yield why
+        elif kind.endswith("_requested") and rule.action in _SAVING:
+            yield f"the {rule.action} comes after {kind}, so it saves no earlier state"
     for name in _ALERT_NAME.findall(rule.condition):
         if name not in RULE_BY_NAME:
             nearest = get_close_matches(name, RULE_BY_NAME, n=1, cutoff=0.0)[0]
