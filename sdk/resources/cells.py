@@ -11,7 +11,7 @@ from typing import Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
-from ..views.cell import CellView, JoinPlan
+from ..views.cell import CellTenantView, CellView, JoinPlan
 
 
 class CellsResource(Resource):
@@ -118,3 +118,12 @@ class CellsResource(Resource):
         return self._calls.send(
             "POST", f"/api/v1/cells/{segment(cell)}/actions/forget", None, {}, **options
         ).decode(CellView)
+
+    def get_tenant(self, cell: str, tenant: str) -> CellTenantView:
+        """Ask a cell for its name of one of the hub's tenants, and the number of its VMs there.
+
+        ``GET /api/v1/cells/{cell}/tenants/{tenant}``
+        """
+        return self._calls.send(
+            "GET", f"/api/v1/cells/{segment(cell)}/tenants/{segment(tenant)}"
+        ).decode(CellTenantView)

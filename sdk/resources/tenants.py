@@ -33,7 +33,7 @@ class TenantsResource(Resource):
         return self._calls.send("GET", f"/api/v1/tenants/{segment(tenant)}").decode(TenantView)
 
     def delete(self, tenant: str, **options: Unpack[WriteOptions]) -> TenantView:
-        """Delete a tenant that owns nothing.
+        """Delete a tenant that owns nothing, and is in no other cell.
 
         ``DELETE /api/v1/tenants/{tenant}``
         """

@@ -30,6 +30,11 @@ class CellView(Struct, frozen=True):
     withheld: tuple[str, ...] = ()
 
 
+class CellTenantView(Struct, frozen=True):
+    name: str | None = None
+    vms: int = 0
+
+
 class NameClash(Struct, frozen=True):
     kind: str = ""
     name: str = ""

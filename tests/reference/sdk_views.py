@@ -88,7 +88,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "policy": ("AdmissionRuleView", "ViolationList", "EventRuleView"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
     "cell": (
-        *("CellView", "JoinPlan", "CellTokenView", "MembershipView"),
+        *("CellView", "CellTenantView", "JoinPlan", "CellTokenView", "MembershipView"),
         *("TenantMap", "Offer", "JoinResult", "BatchResult", "CellLabels", "StrandedVms"),
     ),
     "cell_choice": ("CellPlanView", "CellCreationView"),

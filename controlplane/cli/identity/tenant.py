@@ -17,6 +17,7 @@ from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.quotas import describe_usage, limits_option, usage_table
+from controlplane.cli.identity.tenant_cells import notes_on_joining, notes_on_leaving
 from sdk.views.account import ShareView, TenantMemberView, TenantView
 from shared.parts.placement_policies import POLICY_NAMES
 
@@ -99,18 +100,25 @@ def set_tenant(
         changes["placement_policy"] = None if placement_policy == NO_POLICY else placement_policy
     if budget is not None:
         changes["budget"] = None if budget == NO_BUDGET else budget
+    path, before, notes = path_of("tenants", name), None, list[str]()
     if cells is not None:
-        changes["cells"] = cells.replace(",", " ").split()
+        changes["cells"] = wanted = cells.replace(",", " ").split()
+        before = invocation.client.get_as(TenantView, path)
+        notes += notes_on_leaving(invocation, before, sorted({*before.cells} - {*wanted}))
     if not changes:
         raise click.UsageError("nothing to change: add an option, such as --placement-policy")
     with naming_options({"/budget": "--budget", "/cells": "--cells"}):
-        answer = invocation.client.patch(path_of("tenants", name), changes)
+        answer = invocation.client.patch(path, changes)
     if output.form is Format.JSON:
         output.json(answer.body)
     elif output.form is Format.NAME:
         output.names([answer.decode(TenantView).name])
     else:
         output.line(f"{name} changed")
+    if before is not None:
+        added = {*answer.decode(TenantView).cells} - {*before.cells}
+        for note in (*notes, *notes_on_joining(invocation, before, sorted(added))):
+            invocation.terminal.tell(out.printable(f"warning: {note}"))
 
 
 @tenant.command("quota")
@@ -219,18 +227,21 @@ def share(
 
 
 def _table(tenants: Sequence[TenantView], now: datetime) -> Table:
+    has_cells = any(seen.cells for seen in tenants)
     rows = tuple(
         (
             each.name,
             _used(each, "vms"),
             _used(each, "vcpus"),
             out.mebibytes(each.usage.get("memory_mib")),
+            *((",".join(each.cells) or out.NOTHING,) if has_cells else ()),
             out.age(each.created_at, now),
             each.description or out.NOTHING,
         )
         for each in tenants
     )
-    return Table(("NAME", "VMS", "VCPUS", "MEMORY", "AGE", "DESCRIPTION"), rows)
+    cells = ("ALSO IN",) if has_cells else ()
+    return Table(("NAME", "VMS", "VCPUS", "MEMORY", *cells, "AGE", "DESCRIPTION"), rows)
 
 
 def _used(seen: TenantView, measure: str) -> str:
@@ -258,6 +269,6 @@ add_resource_commands(
     TenantView,
     _table,
     _fields,
-    delete_help="Delete tenants that own nothing. Their members lose their roles there.",
+    delete_help="Delete tenants that own nothing, and are in no other cell. Their roles end.",
     question_suffix="",
 )

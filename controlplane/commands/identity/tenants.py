@@ -28,6 +28,7 @@ from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.firewall import DEFAULT_GROUP
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.quota_limits import Quota
+from shared.records.federation import Cell
 from shared.records.identity import Tenant
 from shared.records.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
 from shared.records.network.security_groups import SecurityGroup
@@ -93,7 +94,8 @@ class ChangeTenant(Struct, frozen=True, kw_only=True, tag="change_tenant"):
 class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
     """Returns the tenant's id. Raises NotFound, StateConflict; InUse while it owns something.
 
-    Its members lose their roles there, since no other tenant ever gets its id.
+    Also while it has other cells, where it may own VMs. Its members lose their roles there, since
+    no other tenant ever gets its id.
     """
 
     tenant_id: str
@@ -103,6 +105,12 @@ class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
         tenant = transaction.resource(Tenant, self.tenant_id)
         if tenant.id == DEFAULT_TENANT:
             raise StateConflict("the tenant 'default' cannot be deleted")
+        cells = filter(None, (transaction.find(Cell, cell_id) for cell_id in tenant.cells))
+        if names := sorted(cell.name for cell in cells):
+            raise InUse(
+                f"tenant {tenant.name!r} is also in {', '.join(names)}: delete its VMs there, then "
+                f"take it out of every cell (novacron tenant set {tenant.name} --cells '')"
+            )
         # Nobody has created this one, and only VMs, which keep the tenant, can use it.
         if (group := transaction.by_name(SecurityGroup, DEFAULT_GROUP, tenant.id)) is not None:
             transaction.delete(SecurityGroup, group.id)

@@ -22,7 +22,8 @@ from shared.text.units import MIB
 
 Answer = TypeVar("Answer", bound=Struct)
 
-PATH = "/api/v1/federation"
+API = "/api/v1"
+PATH = f"{API}/federation"
 # A cell that keeps a request waiting is reported as lagging within the promised 5 s.
 ANSWER_S = 4.0
 # The inventory of 50,000 accounts.
@@ -37,16 +38,17 @@ async def ask(
     kind: type[Answer],
     body: Struct | None = None,
     assertion: str = "",
+    base: str = PATH,
 ) -> Answer:
-    """GET a path below PATH, or POST a body to it.
+    """GET a path below ``base``, or POST a body to it.
 
     Raises CellUnreachable, OutcomeUnknown, NotMember; StateConflict for any other refusal.
     """
     headers = {"authorization": f"Bearer {assertion}"} if assertion else {}
-    request = CellRequest("GET", PATH + path, headers)
+    request = CellRequest("GET", base + path, headers)
     if body is not None:
         headers["content-type"] = "application/json"
-        request = CellRequest("POST", PATH + path, headers, msgspec.json.encode(body))
+        request = CellRequest("POST", base + path, headers, msgspec.json.encode(body))
     try:
         async with asyncio.timeout(ANSWER_S):
             response, content = await call(calls, cell, request, ANSWER_BYTES_MAX)

@@ -182,7 +182,7 @@ TENANTS = ResourceKind(
     listing=TenantList,
     view=_view,
     delete=lambda tenant_id, by: DeleteTenant(tenant_id=tenant_id, by=by),
-    deletes="Delete a tenant that owns nothing",
+    deletes="Delete a tenant that owns nothing, and is in no other cell",
     create=create_tenant,
     creates="Create a tenant, which has its own VMs and quotas",
     seen=_seen,

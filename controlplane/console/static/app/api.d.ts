@@ -347,6 +347,7 @@ export interface Answers {
   "GET /schedules/{}/plan": SchedulePlan;
   "POST /schedules/{}/actions/skip": ScheduleView;
   "POST /cells/{}/actions/forget": CellView;
+  "GET /cells/{}/tenants/{}": CellTenantView;
   "POST /federation/join-tokens": CellTokenView;
   "GET /federation/membership": MembershipView;
   "PATCH /federation/membership": MembershipView;
@@ -1348,6 +1349,12 @@ export interface CellSummaryView {
   cannot_lose: string[];
   cell: string;
   tenant_name: string;
+}
+
+/** A tenant of the hub in one cell. `name` is null while the cell does not share it. */
+export interface CellTenantView {
+  name: string | null;
+  vms: number;
 }
 
 export interface CellTokenView {

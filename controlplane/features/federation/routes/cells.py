@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import Route, delete, get, patch, post
-from controlplane.features.federation.services import joining, labels, membership
+from controlplane.features.federation.services import joining, labels, membership, shared_tenants
 
 _MEMBERSHIP = "/federation/membership"
 
@@ -22,6 +22,11 @@ ROUTES: tuple[Route, ...] = (
         "/cells/{cell}/actions/forget",
         joining.forget_cell,
         "Remove an unreachable cell without telling it",
+    ),
+    get(
+        "/cells/{cell}/tenants/{tenant}",
+        shared_tenants.get_cell_tenant,
+        "Ask a cell for its name of one of the hub's tenants, and the number of its VMs there",
     ),
     post(
         "/federation/join-tokens",

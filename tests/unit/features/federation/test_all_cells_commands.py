@@ -103,3 +103,27 @@ async def test_a_name_finds_its_cell_unless_two_have_it(ada: Ada) -> None:
     for line in ("image ls", "node cordon rome-n1", "version", "events --since 1.1"):
         await ada.run(line, 2)
         assert "--cell NAME" in ada.cli.stderr
+
+
+async def test_change_of_a_tenants_cells_says_what_stays_and_what_it_is_called(ada: Ada) -> None:
+    cells, loop = ada.cells, asyncio.get_running_loop()
+    ada.cli.environ["NOVACRON_TOKEN"] = cells.berlin.token
+
+    class Settling(FakeTerminal):
+        def sleep(self, seconds: float) -> None:
+            asyncio.run_coroutine_threadsafe(cells.settle(), loop).result()
+
+    async def run(line: str, status: int = 0) -> str:
+        ended = await asyncio.to_thread(ada.cli.run, *line.split(), terminal=Settling())
+        assert ended == status, ada.cli.stderr
+        return ada.cli.stderr
+
+    assert "is also in oslo" in await run("tenant rm shop", 4)
+    moved = await run("tenant set shop --cells rome")
+    assert "1 VM stays behind in oslo" in moved
+    assert "shop is called shop.berlin in rome" in moved
+    assert await run("tenant set shop --cells oslo") == ""
+
+    cells.oslo.link.cut()
+    assert "may stay behind in oslo: " in await run("tenant set shop --cells=")
+    assert "may get another name in oslo" in await run("tenant set shop --cells oslo")

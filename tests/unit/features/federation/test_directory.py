@@ -100,6 +100,9 @@ async def test_equal_names_are_not_equal_things(cells: Federation) -> None:
 async def test_a_tenant_created_again_is_another_one(cells: Federation) -> None:
     await ok(cells.berlin, "PATCH /tenants/web", {"cells": ["rome"]})
     await cells.user("ada", "operator", tenant="web")
+    refused = (await send(cells.berlin, "DELETE /tenants/web")).json()
+    assert (refused["code"], "also in rome" in refused["detail"]) == ("in_use", True)
+    await ok(cells.berlin, "PATCH /tenants/web", {"cells": []})
     await ok(cells.berlin, "DELETE /tenants/web")
     await ok(cells.berlin, "POST /tenants", {"name": "web"})
     await ok(cells.berlin, "PATCH /tenants/web", {"cells": ["rome"]})

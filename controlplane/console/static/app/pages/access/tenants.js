@@ -58,7 +58,7 @@ export function Tenants() {
       ),
       row: (tenant) => [
         h("span", null, tenant.name, h("small", { class: "quiet" }, ` ${tenant.description}`)),
-        usage(tenant),
+        [usage(tenant), tenant.cells?.length > 0 && ` here; also in ${tenant.cells.join(", ")}`],
         money(tenant.budget),
         h(
           "span",
@@ -163,7 +163,7 @@ function setLimits(tenant) {
 function remove(tenant) {
   ask({
     title: `Delete the tenant ${tenant.name}?`,
-    text: "The tenant must be empty: no VMs, images, volumes, networks or templates.",
+    text: "The tenant must be empty: no VMs, images, volumes, networks or templates, and no other cells.",
     verb: "Delete",
     run: () => send("DELETE", `/tenants/${segment(tenant.id)}`),
   });
