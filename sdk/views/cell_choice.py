@@ -30,3 +30,4 @@ class CellCreationView(Struct, frozen=True):
     cell: str = ""
     tenant: str = ""
     operation: OperationView = OperationView()
+    unanswered: tuple[str, ...] = ()

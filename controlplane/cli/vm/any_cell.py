@@ -29,6 +29,7 @@ class _Creation(Struct):
     cell: str
     tenant: str
     operation: msgspec.Raw
+    unanswered: tuple[str, ...] = ()
 
 
 def choice_query(
@@ -75,6 +76,9 @@ def create_anywhere(invocation: Invocation, body: Document, query: Query) -> Res
     answer = invocation.client.post(PATH, body, query)
     creation = answer.decode(_Creation)
     invocation.terminal.tell(printable(f"{body['name']}: cell {creation.cell} was chosen"))
+    for cell in creation.unanswered:
+        note = f"{cell} did not answer, so it was passed over, and may have a VM of this name"
+        invocation.terminal.tell(printable(f"warning: {note}"))
     invocation.cell = invocation.transport.cell = creation.cell
     invocation.transport.tenant = creation.tenant
     return Response(answer.status, answer.headers, bytes(creation.operation))

@@ -1245,11 +1245,16 @@ export interface CdromInput {
   pinned?: string | null;
 }
 
-/** The chosen cell, the name of the tenant at the hub, and the operation in that cell. */
+/**
+ * The chosen cell, the name of the tenant at the hub, and the operation in that cell.
+ * `unanswered` are the cells that did not answer: they were passed over, and may have a VM of
+ * this name that the hub does not know of. A repeated request asks no other cell, and has none.
+ */
 export interface CellCreationView {
   cell: string;
   tenant: string;
   operation: OperationView;
+  unanswered: string[];
 }
 
 /** What rules read as `cell`. `name` is empty if the cluster was never in a federation. */

@@ -14,9 +14,11 @@ from msgspec.structs import replace
 from controlplane.commands.preconditions import RequestKey, is_retained
 from controlplane.features.federation.commands.choices import ChooseCell, ReleaseChoice, chosen_cell
 from controlplane.features.federation.directory import roles_in_cell
+from controlplane.features.federation.index.filters import Filter, Kind, Range
+from controlplane.features.federation.index.slot import IndexSlot
 from controlplane.features.federation.placement import Offer, Preference, ranked
 from controlplane.features.federation.services import offers
-from controlplane.features.federation.services.offers import UNAVAILABLE, VmRequest
+from controlplane.features.federation.services.offers import NO_NODE, UNAVAILABLE, VmRequest
 from controlplane.services import hub_assertions
 from controlplane.services.authentication import account_of, limits_of, tenant_id, tenant_name
 from controlplane.services.context import Context, Permission, Principal
@@ -85,11 +87,16 @@ class CellPlanView(Struct, frozen=True, kw_only=True):
 
 
 class CellCreationView(Struct, frozen=True, kw_only=True):
-    """The chosen cell, the name of the tenant at the hub, and the operation in that cell."""
+    """The chosen cell, the name of the tenant at the hub, and the operation in that cell.
+
+    ``unanswered`` are the cells that did not answer: they were passed over, and may have a VM of
+    this name that the hub does not know of. A repeated request asks no other cell, and has none.
+    """
 
     cell: str
     tenant: str
     operation: OperationView
+    unanswered: tuple[str, ...] = ()
 
 
 def tenant_for(state: ClusterState, principal: Principal, wanted: str) -> str:
@@ -108,7 +115,11 @@ def tenant_for(state: ClusterState, principal: Principal, wanted: str) -> str:
 async def plan_anywhere(
     context: Context, request: VmRequest, query: CellChoiceQuery
 ) -> CellPlanView:
-    """Return each cell's offer. Raises ValidationFailed for prices that cannot be compared."""
+    """Return each cell's offer.
+
+    Raises ValidationFailed for prices that cannot be compared; Unavailable while the index of cells
+    is needed and unreadable.
+    """
     cells, found = await _offers(context, request, query)
     refusal = await _refusal(context, request, found)
     return CellPlanView(
@@ -128,13 +139,15 @@ async def create_anywhere(
     key, attempt = request.known_as, context.new_id("attempt")
     if key is not None:
         key = replace(key, id=key.id + _CHOICE_SUFFIX)
-    cell = await _choose(context, request, query, key, attempt)
+    cell, unanswered = await _choose(context, request, query, key, attempt)
     try:
         operation = await offers.destination(context, cell, request).create()
     except NovacronError as error:
         raise await _after_failure(context, cell, error, key, attempt) from None
     tenant = tenant_name(context.state, request.tenant)
-    return CellCreationView(cell=cell.name, tenant=tenant, operation=operation)
+    return CellCreationView(
+        cell=cell.name, tenant=tenant, operation=operation, unanswered=unanswered
+    )
 
 
 async def _choose(
@@ -143,8 +156,9 @@ async def _choose(
     query: CellChoiceQuery,
     key: RequestKey | None,
     attempt: str,
-) -> Cell:
-    state, cell_id = context.state, ""
+) -> tuple[Cell, tuple[str, ...]]:
+    """Return the cell for a request, and the names of those that did not answer."""
+    state, cell_id, found = context.state, "", list[Offer]()
     refusal: NovacronError | None = None
     known = None if key is None else state.idempotency.get(key.id)
     if known is not None and is_retained(known.record, context.clock.now()):
@@ -163,7 +177,7 @@ async def _choose(
         raise refusal
     for cell in _joined(state):
         if cell.cell_id == cell_id:
-            return cell
+            return cell, tuple(offer.cell for offer in found if offer.code == UNAVAILABLE)
     raise StateConflict(
         f"the request is bound to cell {cell_id}, which has left the federation: look for the VM "
         "there, or use a new idempotency key"
@@ -225,12 +239,38 @@ async def _refusal(
         return NameTaken(f"the tenant already has a VM {name!r} in {taken}: choose another name")
     if doubt := await _doubt_after_restore(context, request):
         return doubt
+    # Only a cell that has planned the VM has checked its name.
+    checked = {offer.cell for offer in found if offer.code in ("", NO_NODE)}
+    if listed := await _cell_listed_with_name(context, request, checked):
+        where = listed if any(offer.cell == listed for offer in found) else "another cell"
+        return NameTaken(
+            f"by the hub's list, the tenant already has a VM {name!r} in {where}: choose another "
+            "name, or name a cell with --cell"
+        )
     if found and not found[0].code:
         return None
     reasons = "; ".join(f"{offer.cell}: {offer.reason}" for offer in found)
     text = f"no cell can take {name}: {reasons or 'none has your tenant yet'}"
     is_temporary = any(offer.code == UNAVAILABLE for offer in found)
     return CellUnreachable(text) if is_temporary else StateConflict(text)
+
+
+async def _cell_listed_with_name(context: Context, request: VmRequest, checked: set[str]) -> str:
+    """Return a cell, besides the checked ones, in which the hub knows of a VM with that name."""
+    index, name = context.ports[IndexSlot].index, request.order.name
+    cells = {cell.cell_id: cell for cell in _joined(context.state) if cell.name not in checked}
+    ranges = []
+    for cell_id, cell in cells.items():
+        if cell.is_hub:
+            if context.state.vm_id_by_name(request.tenant, name):
+                return cell.name
+        elif index is not None and (feed := index.feeds.get(cell_id)) is not None:
+            local = feed.state.tenants.shared.get(request.tenant)
+            ranges += [] if local is None else [Range(cell_id, (local,))]
+    if index is None or not ranges:
+        return ""
+    rows = await index.page(ranges, Filter(kind=Kind.VM, name=name), 1)
+    return cells[rows[0][0]].name if rows else ""
 
 
 async def _doubt_after_restore(context: Context, request: VmRequest) -> NovacronError | None:

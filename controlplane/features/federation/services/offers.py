@@ -35,6 +35,7 @@ from shared.errors import (
     NotFound,
     NovacronError,
     OutcomeUnknown,
+    RuleViolated,
     Unauthenticated,
     Unavailable,
     ValidationFailed,
@@ -48,8 +49,12 @@ T = TypeVar("T")
 OFFER_LIMIT_S = 3.0
 # A reason stays one line, whatever a cell sends.
 FAULTS_LISTED_MAX = 4
+# A rule's name and message.
+RULE_CHARS_MAX = 340
 UNAVAILABLE = CellUnreachable.code
-# A cell's messages may name nodes, so reasons are made of its codes alone.
+NO_NODE = "no_node"
+# A cell's messages may name nodes, so reasons are made of its codes. Only the messages of admission
+# rules, which are written for tenants, are passed on.
 _REASONS = {
     UNAVAILABLE: "it does not answer",
     "forbidden": "your role there does not allow creating VMs",
@@ -139,6 +144,10 @@ async def offer_of(context: Context, cell: Cell, request: VmRequest) -> Offer | 
         faults = dict.fromkeys(_fault_text(fault, request) for fault in refused.errors)
         reason = "; ".join(list(faults)[:FAULTS_LISTED_MAX])
         return Offer(cell=cell.name, code=refused.code, reason=reason)
+    except RuleViolated as refused:
+        messages = (fault.message[:RULE_CHARS_MAX] for fault in refused.errors[:FAULTS_LISTED_MAX])
+        reason = "".join(filter(str.isprintable, "; ".join(messages)))
+        return Offer(cell=cell.name, code=refused.code, reason=reason)
     except NovacronError as refused:
         reason = _REASONS.get(refused.code, f"it refuses the request ({refused.code})")
         return Offer(cell=cell.name, code=refused.code, reason=reason)
@@ -164,7 +173,7 @@ async def has_vm(context: Context, cell: Cell, request: VmRequest) -> bool | Non
 
 def _without_node(cell: Cell, refusals: dict[str, int]) -> Offer:
     codes = f" ({', '.join(list(refusals)[:FAULTS_LISTED_MAX])})" if refusals else ""
-    return Offer(cell=cell.name, code="no_node", reason=f"no node there can run the VM{codes}")
+    return Offer(cell=cell.name, code=NO_NODE, reason=f"no node there can run the VM{codes}")
 
 
 def _fault_text(fault: FieldError, request: VmRequest) -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 from datetime import timedelta
 from decimal import Decimal
+from pathlib import Path
 from typing import Any
 
 import httpx2
@@ -20,6 +21,7 @@ from shared.parts.restores import Restored
 from tests.worlds.api.tenant_world import token_of
 from tests.worlds.api.world import BORN, new_vm
 from tests.worlds.features.federation import Site
+from tests.worlds.features.global_index import running_index, until
 from tests.worlds.features.joined_cells import Federation, ok, send
 
 pytestmark = pytest.mark.anyio
@@ -124,6 +126,47 @@ async def test_vm_is_created_once_in_the_chosen_cell(world: Placing, query: str,
     assert world.vms() == [cell]
     assert (await world.create(query, new_vm("other"))).json()["code"] == "idempotency_key_reused"
     assert f"in {cell}" in (await world.create(query, key="key-2")).json()["detail"]
+
+
+async def test_name_in_a_cell_that_is_not_asked_or_does_not_answer_is_refused(
+    world: Placing, tmp_path: Path
+) -> None:
+    async def listed() -> list[str]:
+        vms = await ok(world.berlin, "GET /federation/vms", token=world.ada)
+        return [vm["cell"] for vm in vms["items"]]
+
+    assert (await world.create()).json()["unanswered"] == []
+    async with running_index(world.berlin, tmp_path / "cells.sqlite"):
+        await until(listed, ["oslo"])
+        excluded = await world.create("cell_label=region%3Deu", key="key-2")
+        world.oslo.link.cut()
+        for refused in (excluded, await world.create(key="key-3")):
+            assert refused.json()["code"] == "name_taken"
+            assert "in oslo" in refused.json()["detail"]
+
+        other = (await world.create(body=new_vm("other"), key="key-4")).json()
+
+    assert (other["cell"], other["unanswered"]) == ("rome", ["oslo"])
+    assert world.vms() == ["rome", "oslo"]
+
+
+async def test_messages_of_admission_rules_are_passed_on(world: Placing) -> None:
+    rule = {"name": "owner", "expression": "false", "message": "Name an owner", "mode": "deny"}
+    await ok(world.rome, "POST /admission-rules", rule)
+    fault = {"pointer": "", "code": "rule_violated", "message": "\x1b[2J\n" + "x" * 9000}
+    problem = {"type": "", "title": "", "status": 422, "code": "rule_violated"}
+    body = json.dumps(problem | {"errors": [fault] * 99}).encode()
+
+    async def hostile(scope: Any, receive: Any, send: Any) -> None:
+        await send({"type": "http.response.start", "status": 422, "headers": []})
+        await send({"type": "http.response.body", "body": body})
+
+    world.oslo.link.app = hostile
+    reasons = await world.reasons()
+
+    assert reasons["rome"] == "admission rule owner: Name an owner"
+    assert reasons["oslo"].isprintable()
+    assert 100 < len(reasons["oslo"]) < 2000
 
 
 async def test_cheapest_cell_is_preferred(world: Placing) -> None:
