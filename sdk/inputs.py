@@ -575,6 +575,7 @@ class TimesPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     settle_s: int | UnsetType = UNSET
     ready_within_s: int | UnsetType = UNSET
     replace_after_s: int | UnsetType = UNSET
+    warm_up_s: int | UnsetType = UNSET
 
 
 class Toleration(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

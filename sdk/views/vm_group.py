@@ -21,6 +21,7 @@ class GroupTimes(Struct, frozen=True):
     settle_s: int = 0
     ready_within_s: int = 0
     replace_after_s: int = 0
+    warm_up_s: int = 0
 
 
 class VersionView(Struct, frozen=True):

@@ -47,13 +47,15 @@ class GroupTimes(Struct, frozen=True, kw_only=True, gc=False):
     """``notice_s``: from a member's removal from load balancers to its shutdown.
 
     A new member must be ready within ``ready_within_s``, and stay so for ``settle_s`` before an old
-    one goes. One that was ready is replaced when it has failed for ``replace_after_s``.
+    one goes. One that was ready is replaced when it has failed for ``replace_after_s``. Autoscaling
+    ignores the CPU use of a member until it has run for ``warm_up_s``.
     """
 
     notice_s: int = 30
     settle_s: int = 60
     ready_within_s: int = 600
     replace_after_s: int = 600
+    warm_up_s: int = 300
 
 
 class GroupStatus(Struct, frozen=True, kw_only=True, gc=False):

@@ -10,10 +10,18 @@ from tests.bench.rigs import scaling_replay
 from tests.bench.rigs.schedule_stalls import schedule_stalls
 
 HOURS_RATIO_MAX = 0.6
+# By the minutes for which a new guest is busy: within the warm-up, and twice as long.
+IDLE_MEMBERS_MAX = {5: 2, 10: 4}
 
 
 def run() -> list[BenchResult]:
-    return [*_replays(), *schedule_stalls()]
+    return [*_replays(), *_idle_groups(), *schedule_stalls()]
+
+
+def _idle_groups() -> Iterator[BenchResult]:
+    for minutes, limit in IDLE_MEMBERS_MAX.items():
+        most = scaling_replay.most_idle_members(60.0 * minutes)
+        yield at_most(f"scaling.idle_with_boots_of_{minutes}_min", most, "members", limit)
 
 
 def _replays() -> Iterator[BenchResult]:

@@ -41,6 +41,7 @@ _TIMES = {
     "settle_s": ("--settle", "How long a new member is ready before an old one goes; 1m."),
     "ready_within_s": ("--ready-within", "How long a new member may take to be ready; 10m."),
     "replace_after_s": ("--replace-after", "How long a member fails until it is replaced; 10m."),
+    "warm_up_s": ("--warm-up", "How long autoscaling ignores a member after its start; 5m."),
 }
 _SCALING = ("min", "max", "target_cpu")
 _PLACES = {
@@ -289,6 +290,7 @@ def _fields(seen: VmGroupView, _: datetime | None = None) -> list[tuple[str, str
         *([("Problem", seen.problem)] if seen.problem else []),
         ("Ready", f"{seen.ready_members} of {seen.wanted}{peak * (seen.wanted != seen.count)}"),
         ("Autoscaling", _scaling(seen)),
+        *([("Warm-up", _span(times.warm_up_s))] if seen.scaling else []),
         ("Current", _version(seen)),
         *([("Rollback to", _version(seen, -2))] if len(seen.versions) > 1 else []),
         ("Check", f"{seen.ready}; replaced after failing for {_span(times.replace_after_s)}"),

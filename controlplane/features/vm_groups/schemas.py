@@ -52,6 +52,7 @@ class TimesPatch(Struct, frozen=True, kw_only=True):
     settle_s: Pause | UnsetType = UNSET
     ready_within_s: Patience | UnsetType = UNSET
     replace_after_s: Patience | UnsetType = UNSET
+    warm_up_s: Pause | UnsetType = UNSET
 
 
 class GroupSettings(Struct, frozen=True, kw_only=True):

@@ -1,8 +1,8 @@
 """Replays the summed load of real VMs through the autoscaler, one sample at a time.
 
 The trace is described in ``rebalance_replay.py``. A member can carry a fifth of the mean load. It
-counts from its creation, and serves five minutes later. Load beyond the ready members is lost, and
-the autoscaler does not see it.
+counts from its creation, and serves five minutes later, which is also the end of its warm-up. Load
+beyond the ready members is lost, and the autoscaler does not see it.
 """
 
 from __future__ import annotations
@@ -17,7 +17,8 @@ from msgspec import Struct
 
 from controlplane.features.vm_groups.autoscaler import SAMPLE_PERIOD_S, Autoscaler
 from controlplane.features.vm_groups.commands.groups import MEMBERS_MAX
-from shared.records.vm_groups import Scaling
+from controlplane.features.vm_groups.services.groups import DEFAULT_TARGET_CPU
+from shared.records.vm_groups import GroupTimes, Scaling
 from tests.bench.rigs.rebalance_replay import TRACE
 
 LOADS, VMS = 3, 100
@@ -25,6 +26,7 @@ SERVED_PERCENT_MIN = 99.0
 MEAN_MEMBERS = 5
 BOOT_S = 300.0
 _TRACE_PERIOD_S = 900.0
+_IDLE_S = 7200.0
 
 
 class Outcome(Struct, frozen=True):
@@ -78,3 +80,18 @@ def replay(load: list[float], target_cpu: int) -> Outcome:
             booting.pop()
         ready = min(ready, count)
     return Outcome(100 * served / sum(load), paid / len(load))
+
+
+def most_idle_members(busy_s: float) -> int:
+    """Return how far an idle group of 2 to 20 grows if its members are ready while they boot."""
+    autoscaler, scaling = Autoscaler(), Scaling(min=2, max=20, target_cpu=DEFAULT_TARGET_CPU)
+    starts_s, most = [0.0] * scaling.min, 0
+    for sample in range(round(_IDLE_S / SAMPLE_PERIOD_S)):
+        now_s = sample * SAMPLE_PERIOD_S
+        ages_s = (now_s - start_s for start_s in starts_s)
+        warm = (age_s for age_s in ages_s if age_s >= GroupTimes().warm_up_s)
+        percents = [100.0 if age_s < busy_s else 2.0 for age_s in warm]
+        before, warming = len(starts_s), len(starts_s) - len(percents)
+        count = autoscaler.decide(now_s, percents, len(percents), before, scaling, warming)
+        starts_s, most = (starts_s + [now_s] * count)[:count], max(most, count)
+    return most

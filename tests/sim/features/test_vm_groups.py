@@ -14,7 +14,7 @@ from agent.simulated.guest import SimulatedDomain
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.vm_groups.commands import members, plan, states
 from controlplane.features.vm_groups.reconcilers import members as reconciler
-from controlplane.features.vm_groups.schemas import ScalingPatch
+from controlplane.features.vm_groups.schemas import ScalingPatch, TimesPatch
 from controlplane.features.vm_groups.services.groups import (
     VM_GROUP_KIND,
     release_group,
@@ -233,7 +233,8 @@ def test_autoscaling_doubles_at_once_and_waits_to_scale_in() -> None:
             return replace(sample(domain, at), cpu_s_total=cpu_s)
 
         with patch.object(SimulatedDomain, "sample", loaded_sample):
-            await bench.begin_ready(count=1, scaling=ScalingPatch(max=3))
+            times = TimesPatch(warm_up_s=0)
+            await bench.begin_ready(count=1, scaling=ScalingPatch(max=3), times=times)
             load[0] = 9.0
             await bench.until(lambda: len(bench.ready()) == 3, 500)
             scaled = [entry.cause for entry in bench.actions if entry.action == "vm_group.scale"]
@@ -246,6 +247,22 @@ def test_autoscaling_doubles_at_once_and_waits_to_scale_in() -> None:
             await asyncio.sleep(840)
             assert bench.group.count == 3
             await bench.until_exactly("web-1", limit_s=400)
+
+    run(story, telemetry=True, nodes=1)
+
+
+def test_idle_group_does_not_scale_out_on_the_cpu_use_of_its_boots() -> None:
+    first_at, sample = {}, SimulatedDomain.sample
+
+    def booting_sample(domain: SimulatedDomain, at: float):
+        busy_s = min(at - first_at.setdefault(domain.name, at), 300.0)
+        return replace(sample(domain, at), cpu_s_total=busy_s)
+
+    async def story(bench: GroupBench) -> None:
+        with patch.object(SimulatedDomain, "sample", booting_sample):
+            await bench.begin_ready(count=1, scaling=ScalingPatch(max=3))
+            await asyncio.sleep(480)
+        assert bench.group.count == 1
 
     run(story, telemetry=True, nodes=1)
 

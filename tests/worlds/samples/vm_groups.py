@@ -48,7 +48,7 @@ VM_GROUP = VmGroup(
     spread="rack",
     old_first=True,
     scaling=Scaling(min=2, max=10, target_cpu=60),
-    times=GroupTimes(notice_s=5, settle_s=6, ready_within_s=70, replace_after_s=80),
+    times=GroupTimes(notice_s=5, settle_s=6, ready_within_s=70, replace_after_s=80, warm_up_s=90),
     deleting=True,
     keeps_vms=True,
     status=GroupStatus(peak=6, cause="6 members, CPU 81 %", problem="no quota", replaced=(AT,)),

@@ -2883,13 +2883,15 @@ export interface GroupRuleInput {
 /**
  * `notice_s`: from a member's removal from load balancers to its shutdown. A new member must be
  * ready within `ready_within_s`, and stay so for `settle_s` before an old one goes. One that was
- * ready is replaced when it has failed for `replace_after_s`.
+ * ready is replaced when it has failed for `replace_after_s`. Autoscaling ignores the CPU use of
+ * a member until it has run for `warm_up_s`.
  */
 export interface GroupTimes {
   notice_s: number;
   settle_s: number;
   ready_within_s: number;
   replace_after_s: number;
+  warm_up_s: number;
 }
 
 export interface GrowOrderInput {
@@ -7232,6 +7234,7 @@ export interface TimesPatchInput {
   settle_s?: number;
   ready_within_s?: number;
   replace_after_s?: number;
+  warm_up_s?: number;
 }
 
 /** `value` null tolerates the taint whatever its value is. */

@@ -12,7 +12,7 @@ from controlplane.commands.admission_rules import VmChange, admit
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.features.vm_groups.commands.plan import author_for
 from controlplane.features.vm_groups.commands.states import unrecorded_members
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
@@ -39,6 +39,7 @@ class CreateVmGroup(Struct, frozen=True, kw_only=True, tag="create_vm_group"):
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, TOPOLOGY_LEVEL, "VM groups")
+        _check_times_level(transaction, self.group.times)
         if transaction.count(VmGroup) >= GROUPS_MAX:
             raise StateConflict(f"the cluster has {GROUPS_MAX} VM groups, the maximum: delete one")
         _check_images(transaction, self.group)
@@ -114,6 +115,7 @@ class ChangeVmGroup(Struct, frozen=True, kw_only=True, tag="change_vm_group"):
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
+        _check_times_level(transaction, self.times)
         group = _changeable(transaction, self.group_id)
         if (self.version or self.ready) and group.current.number != self.base:
             raise StateConflict(f"{group.name!r} has just got another version: repeat the request")
@@ -319,6 +321,11 @@ def _changeable(transaction: Transaction, group_id: str) -> VmGroup:
     if group.deleting:
         raise StateConflict(f"{group.name!r} is being deleted")
     return group
+
+
+def _check_times_level(transaction: Transaction, times: GroupTimes | None) -> None:
+    if times is not None and times.warm_up_s != GroupTimes().warm_up_s:
+        require_level(transaction, REVIEW_LEVEL, "the warm-up of a VM group")
 
 
 def _check_images(transaction: Transaction, group: VmGroup) -> None:

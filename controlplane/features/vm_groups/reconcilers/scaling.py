@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import Callable
+from datetime import datetime
 
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.restored import is_recovering
@@ -13,7 +14,9 @@ from controlplane.features.vm_groups.commands.groups import Autoscale
 from controlplane.features.vm_groups.services.load import cpu_percents, ready_members
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.context import Context
+from shared.derived.uptime import started_at
 from shared.errors import NotFound, StateConflict
+from shared.model import Vm
 from shared.records.vm_groups import VmGroup
 
 # Each asks the other replicas, and waits a second for one that hangs.
@@ -44,10 +47,11 @@ class AutoscaleGroups:
     async def _decide(self, group: VmGroup) -> Autoscale | None:
         assert group.scaling is not None, "only these are sampled"
         context, autoscaler = self._context(), self._autoscalers[group.id]
-        ready = ready_members(context, group)
-        percents = await cpu_percents(context, ready, context.clock.now())
-        now_s = asyncio.get_running_loop().time()
-        count = autoscaler.decide(now_s, percents, len(ready), group.count, group.scaling)
+        ready, now = ready_members(context, group), context.clock.now()
+        warm = [vm for vm in ready if not _is_warming_up(vm, group, now)]
+        percents = await cpu_percents(context, warm, now)
+        now_s, warming = asyncio.get_running_loop().time(), len(ready) - len(warm)
+        count = autoscaler.decide(now_s, percents, len(warm), group.count, group.scaling, warming)
         # A scale-in would delete failing members first, also when they must not be replaced.
         has_failures = any(
             vm.member and vm.member.was_ready and vm.member.failure
@@ -56,3 +60,9 @@ class AutoscaleGroups:
         if count == group.count or (count < group.count and has_failures):
             return None
         return Autoscale(seen=group, count=count, cpu_percent=autoscaler.cpu_percent)
+
+
+def _is_warming_up(vm: Vm, group: VmGroup, now: datetime) -> bool:
+    """This reads the record's time: a new leader's own would hold up a scale-out for minutes."""
+    uptime = now - (started_at(vm) or vm.created_at)
+    return abs(uptime.total_seconds()) < group.times.warm_up_s

@@ -48,7 +48,8 @@ def test_group_is_created_updated_shown_and_deleted(admin):
     assert admin.does("vm-group set web --template large --dry-run") == (
         "would replace one at a time, new member first, and delete their disks: web-1\n"
     )
-    assert "will add: 1" in admin.does("vm-group set web --min 2 --max 10")
+    assert "will add: 1" in admin.does("vm-group set web --min 2 --max 10 --warm-up 8m")
+    assert re.search("Warm-up: +8m", admin.does("vm-group show web"))
     assert re.search(r"web +scaling +0 of 2 +2 to 10, CPU 60 % +web", admin.does("vm-group ls"))
     assert "web-1: starting, version 1; first to be deleted" in admin.does("vm-group show web")
     assert re.search(r"Next: +first to be deleted .* \(group web\)", admin.does("vm show web-1"))

@@ -108,6 +108,18 @@ async def test_groups_wait_for_the_end_of_the_upgrade(world: GroupWorld) -> None
     assert (await world.call("POST vm-groups", body, status=409))["code"] == "upgrade_unfinished"
 
 
+async def test_another_warm_up_waits_for_the_end_of_the_upgrade(world: GroupWorld) -> None:
+    cluster, times = world.state.cluster(), {"times": {"warm_up_s": 600}}
+    world.state.put(replace(cluster, schema_level=6), world.state.revision)
+    body = {"name": "web", "template": "web"} | times
+    assert (await world.call("POST vm-groups", body, status=409))["code"] == "upgrade_unfinished"
+    assert (await world.create_group(times={"notice_s": 5}))["times"]["warm_up_s"] == 300
+    await world.call("PATCH vm-groups/web", times, status=409)
+
+    world.state.put(cluster, world.state.revision)
+    assert (await world.call("PATCH vm-groups/web", times))["times"]["warm_up_s"] == 600
+
+
 async def test_repeated_request_returns_the_group_and_not_a_vm(world: GroupWorld) -> None:
     headers = {"Idempotency-Key": "k" * 20, "Authorization": f"Bearer {world.tokens['red']}"}
     async with world.client() as client:

@@ -19,7 +19,7 @@ class Group:
     def __init__(self, count: int) -> None:
         self.count, self.now_s, self._autoscaler = count, 0.0, Autoscaler()
 
-    def run(self, minutes: float, *percents: float, ready: int = 0) -> int:
+    def run(self, minutes: float, *percents: float, ready: int = 0, warming: int = 0) -> int:
         for _ in range(round(60 * minutes / SAMPLE_PERIOD_S)):
             self.now_s += SAMPLE_PERIOD_S
             self.count = self._autoscaler.decide(
@@ -28,6 +28,7 @@ class Group:
                 ready or len(percents),
                 self.count,
                 Scaling(min=2, max=10, target_cpu=30),
+                warming,
             )
         return self.count
 
@@ -44,6 +45,15 @@ def test_new_members_that_share_the_load_cause_no_second_scale_out() -> None:
     group = Group(2)
     assert group.run(3, 45, 45) == 3
     assert group.run(30, 30, 30, 30) == 3
+
+
+def test_members_that_warm_up_cause_neither_a_scale_out_nor_a_scale_in() -> None:
+    group = Group(2)
+    assert group.run(3, 45, 45) == 3
+    assert group.run(10, 45, 45, warming=1) == 3
+    # As in a long update, in which half of the members are always new.
+    assert Group(4).run(60, 30, 30, warming=2) == 4
+    assert Group(4).run(60, warming=4) == 4
 
 
 def test_scale_in_waits_for_fifteen_quiet_minutes_and_never_delays_a_scale_out() -> None:

@@ -105,6 +105,7 @@ function Details({ group }) {
     ["Update", outdated > 0 && `${counted(outdated, "member")} left to replace`],
     ["CPU use", load && (cpu === null ? "No metrics" : `${Math.round(cpu)} %`)],
     ["Autoscaling", scalingText(group)],
+    ["Warm-up", !!group.scaling && "warm_up_s" in times && span(times.warm_up_s)],
     ["Spread", group.spread ? `Over the node label ${group.spread}` : "Over nodes"],
   ];
   /** @type {typeof size} */

@@ -19,6 +19,7 @@ const TIMES = {
   ready_within_s: ["Start timeout", "ready-within"],
   settle_s: ["Settle time of a new member", "settle"],
   notice_s: ["Shutdown notice", "notice"],
+  warm_up_s: ["Autoscaling warm-up of a new member", "warm-up"],
 };
 
 /** @type {FormField[]} */
@@ -131,8 +132,10 @@ function update(group) {
 
 /** @param {VmGroupView} group */
 function editSettings(group) {
+  // A cell of an older release has fewer.
+  const known = Object.entries(TIMES).filter(([name]) => name in group.times);
   /** @type {FormField[]} */
-  const times = Object.entries(TIMES).map(([name, [label]]) => {
+  const times = known.map(([name, [label]]) => {
     const pointer = `/times/${name}`;
     return { name, label: `${label} in seconds`, type: "number", required: true, pointer };
   });
