@@ -137,6 +137,7 @@ INSTALLED: dict[str, OnFirstUse | None] = {
         records=(Cell, CellToken, HubCopy, HubKey, Membership),
         paths=("cells", "federation"),
         ports=(OtherCells,),
+        figures=("novacron_cell_unreachable", "novacron_cell_behind_seconds"),
     ),
     "clouds": OnFirstUse(
         records=(Cloud,),

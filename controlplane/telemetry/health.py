@@ -164,6 +164,11 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         ("import",),
         "1 if the source of an import answers, but does not show whether its VM is running.",
     ),
+    "novacron_cell_unreachable": (("cell",), "1 if the hub's calls to a cell fail."),
+    "novacron_cell_behind_seconds": (
+        ("cell",),
+        "Time for which a cell has lacked a change of the hub's tenants, accounts or roles.",
+    ),
     "novacron_vm_group_degraded": (
         ("tenant", "vm_group"),
         "1 if a VM group cannot add, replace or update its members without a person.",

@@ -37,6 +37,8 @@ REPLICA = "replica"
 _CERTIFICATE_CODES = frozenset({"replica_certificate_expired", "replica_certificate_expires"})
 # What the API calls a passed check; the output of this command has always called it ok.
 _WELL = "well"
+# A hub adds this header to the responses that it passes on.
+_FROM_MEMBER = "x-novacron-cell-revision"
 
 
 class CellFinding(Finding, frozen=True):
@@ -125,13 +127,17 @@ def _dated(finding: CellFinding) -> Finding:
 
 
 def _ports(client: Client, now: datetime, found: Sequence[CellFinding]) -> Iterable[CellFinding]:
-    """Try the ports of all replicas, unless the caller may not know them."""
+    """Try the ports of all replicas, unless the caller may not know them, or uses a hub."""
     try:
-        replicas = client.get_as(ClusterView, path_of("cluster")).replicas
+        answer = client.get(path_of("cluster"))
     except ApiProblem as error:
         if error.problem.status != HTTPStatus.FORBIDDEN:
             raise
         return ()
+    if _FROM_MEMBER in answer.headers:
+        detail, remedy = "not checked through a hub", "to check them, log in at the cell itself"
+        return [CellFinding(Verdict.WARNING, "ports", detail, remedy, "ports_not_checked")]
+    replicas = answer.decode(ClusterView).replicas
     # A certificate that the control plane has reported is not reported twice.
     reported = {each.subject_id for each in found if each.code in _CERTIFICATE_CODES}
     return [port for replica in replicas for port in _replica_ports(replica, now, reported)]

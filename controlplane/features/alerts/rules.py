@@ -497,6 +497,24 @@ RULES: tuple[AlertRule, ...] = (
         summary="VM group {vm_group} of tenant {tenant} cannot maintain its members",
     ),
     AlertRule(
+        name="cell_unreachable",
+        figure="novacron_cell_unreachable",
+        by=("cell",),
+        above=0,
+        for_s=2 * MINUTE_S,
+        severity=Severity.WARNING,
+        summary="The hub's calls to cell {cell} fail: it cannot be used through the hub",
+    ),
+    AlertRule(
+        name="cell_behind",
+        figure="novacron_cell_behind_seconds",
+        by=("cell",),
+        above=20,  # The cell's election of a leader takes less.
+        for_s=0,
+        severity=Severity.WARNING,
+        summary="Cell {cell} lacks changes of accounts or roles: revoked ones may still work there",
+    ),
+    AlertRule(
         name="cloud_unreachable",
         figure="novacron_cloud_unreachable",
         by=("cloud",),

@@ -1,6 +1,6 @@
 """Finds cells that lack a change, do not answer, or accept less than the hub grants.
 
-In a member, finds a hub that has fallen silent.
+The first two are also figures for alerts. In a member, finds a hub that has fallen silent.
 """
 
 from __future__ import annotations
@@ -11,6 +11,8 @@ from datetime import datetime, timedelta
 from controlplane.services.context import Context
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
+from controlplane.state import ClusterState
+from controlplane.telemetry.health import Rows
 from shared.records.federation import MEMBERSHIP, Cell, CellState, Membership
 
 # A reachable cell has every change within this time.
@@ -61,6 +63,17 @@ def check_cells(context: Context, now: datetime) -> Iterator[Issue]:
                 "right before the hub was restored",
                 f"novacron cell show {NAME} names them: revoke their roles, or grant them again",
             )
+
+
+def cell_figures(state: ClusterState, now: datetime) -> dict[str, Rows]:
+    unreachable: Rows = {}
+    behind: Rows = {}
+    for cell in (stored.record for stored in state.all_of(Cell)):
+        # One that is leaving has the hub's accounts until it has been told.
+        if not cell.is_hub and cell.state in (CellState.JOINED, CellState.LEAVING):
+            unreachable[cell.name,] = int(bool(cell.problem))
+            behind[cell.name,] = abs(now - (cell.behind_since or now)).total_seconds()
+    return {"novacron_cell_unreachable": unreachable, "novacron_cell_behind_seconds": behind}
 
 
 def _issue(

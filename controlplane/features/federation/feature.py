@@ -8,7 +8,7 @@ from controlplane.api.other_cells import OtherCells
 from controlplane.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.federation.assertions import AssertionCache
-from controlplane.features.federation.checks import check_cells
+from controlplane.features.federation.checks import cell_figures, check_cells
 from controlplane.features.federation.commands.labels import OWN_LABELS
 from controlplane.features.federation.hub_key import hub_key, private_key, token_of, with_token
 from controlplane.features.federation.index.slot import IndexSlot
@@ -44,6 +44,7 @@ def _defaults(ports: Ports) -> None:
 
 
 def _on_replica(setup: ReplicaSetup) -> None:
+    setup.figures.append(partial(cell_figures, setup.state))
     setup.state.observe(setup.ports[DirectoryChanges].observe)
     if (slot := setup.ports[IndexSlot]).path is not None:
         setup.jobs.append(partial(keep_index, setup.state, slot, setup.context))

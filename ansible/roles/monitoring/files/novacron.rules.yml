@@ -76,6 +76,10 @@ groups:
         expr: max by (resource, pool) (last_over_time(novacron_order_due[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vm_group_degraded
         expr: max by (tenant, vm_group) (last_over_time(novacron_vm_group_degraded[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:cell_unreachable
+        expr: max by (cell) (last_over_time(novacron_cell_unreachable[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:cell_behind_seconds
+        expr: max by (cell) (last_over_time(novacron_cell_behind_seconds[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:cloud_unreachable
         expr: max by (cloud) (last_over_time(novacron_cloud_unreachable[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:cloud_limit_used_percent
@@ -394,6 +398,21 @@ groups:
         annotations:
           summary: "VM group {{ $labels.vm_group }} of tenant {{ $labels.tenant }} cannot maintain its members"
           runbook_url: docs/runbooks/vm-group-degraded.md
+      - alert: NovaCronCellUnreachable
+        expr: novacron:cell_unreachable > 0
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The hub's calls to cell {{ $labels.cell }} fail: it cannot be used through the hub"
+          runbook_url: docs/runbooks/cell-unreachable.md
+      - alert: NovaCronCellBehind
+        expr: novacron:cell_behind_seconds > 20
+        labels:
+          severity: warning
+        annotations:
+          summary: "Cell {{ $labels.cell }} lacks changes of accounts or roles: revoked ones may still work there"
+          runbook_url: docs/runbooks/cell-behind.md
       - alert: NovaCronCloudUnreachable
         expr: novacron:cloud_unreachable > 0
         for: 15m

@@ -39,6 +39,7 @@ from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER, USER
 from tests.worlds.samples.power import heard
 
 OF_FEATURES = (
+    *("novacron_cell_unreachable", "novacron_cell_behind_seconds"),
     *("novacron_order_due", "novacron_undelivered_seconds", "novacron_cloud_unreachable"),
     *("novacron_cloud_limit_used_percent", "novacron_cloud_deletions_stuck"),
     *("novacron_cloud_creations_unconfirmed", "novacron_event_rule_disabled"),

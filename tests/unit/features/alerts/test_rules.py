@@ -35,6 +35,7 @@ from tests.worlds.features.alerting.series import (
 RUNBOOKS = ROOT / "docs" / "runbooks"
 # The labels that name the objects of rules.
 NAMES = {
+    "cell": "rome",
     "cloud": "amazon",
     "event_rule": "failing",
     "kind": "disk",

@@ -31,7 +31,7 @@ class HubApi(FakeApi):
         parts = {"params": request.query, "headers": request.headers, "content": request.body}
         sending = self._client.request(request.method, request.path, **parts)
         answer = asyncio.run_coroutine_threadsafe(sending, self._loop).result()
-        passed = ("content-type", "x-novacron-cell")
+        passed = ("content-type", "x-novacron-cell", "x-novacron-cell-revision")
         headers = {name.title(): answer.headers[name] for name in passed if name in answer.headers}
         return Reply(answer.content, answer.status_code, headers)
 
@@ -127,3 +127,14 @@ async def test_change_of_a_tenants_cells_says_what_stays_and_what_it_is_called(a
     cells.oslo.link.cut()
     assert "may stay behind in oslo: " in await run("tenant set shop --cells=")
     assert "may get another name in oslo" in await run("tenant set shop --cells oslo")
+
+
+@pytest.mark.parametrize(("name", "is_skipped"), [("rome", True), ("berlin", False)])
+async def test_doctor_checks_no_ports_through_the_hub(
+    ada: Ada, name: str, is_skipped: bool
+) -> None:
+    await asyncio.to_thread(ada.cli.run, "--cell", name, "doctor", "-o", "json")
+
+    codes = {finding["code"] for finding in json.loads(ada.cli.stdout)["findings"]}
+    assert ("ports_not_checked" in codes) == is_skipped
+    assert not (is_skipped and "api_port" in codes)

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 
+from controlplane.features.federation.checks import cell_figures
 from tests.worlds.features.joined_cells import Federation, ok, roles, send
 
 IN_ROME = {"X-Novacron-Cell": "rome"}
@@ -57,3 +60,21 @@ async def test_new_leaders_and_repeated_grants_leave_one_copy(cells) -> None:
     users = (await ok(cells.rome, "GET /users"))["items"]
 
     assert [user["name"] for user in users if user["from_hub"]] == ["ada"]
+
+
+async def test_a_cell_that_is_cut_off_has_figures_for_alerts(cells) -> None:
+    def figures() -> list[int]:
+        rows = cell_figures(cells.berlin.state, cells.clock.now() + timedelta(seconds=40))
+        assert all(row.keys() == {("rome",)} for row in rows.values())
+        names = ("novacron_cell_unreachable", "novacron_cell_behind_seconds")
+        return [round(rows[name]["rome",]) for name in names]
+
+    assert figures() == [0, 0]
+    cells.rome.link.cut()
+    await cells.settle()
+    assert figures() == [1, 0]
+    await cells.revoke("ada", cell="rome")
+    assert figures() == [1, 40]
+    cells.rome.link.restore()
+    await cells.settle()
+    assert figures() == [0, 0]
