@@ -14,7 +14,9 @@ from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
     Invocation,
     KeyValue,
+    Weekdays,
     Whole,
+    merge_days,
     once_each,
     output_option,
     pass_invocation,
@@ -27,7 +29,6 @@ from sdk.views.backup import BackupPlanView, Keep, Schedule
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
-DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _MINUTE_S, _HOUR_S, _DAY_S = 60, 3600, 86400
 _OPTION_OF_POINTER = {
     "/description": "--description",
@@ -74,9 +75,11 @@ def _plan_options(function: Function) -> Function:
         click.option(
             "--day",
             "days",
-            type=click.Choice(DAYS),
+            metavar="DAYS",
+            type=Weekdays(),
             multiple=True,
-            help="Only on this day of the week; repeatable.",
+            callback=merge_days,
+            help="Only on these days, such as monday or mon-fri; repeatable.",
         ),
         click.option("--timezone", help="Time zone, such as Europe/Berlin.  [new plans: UTC]"),
         click.option(

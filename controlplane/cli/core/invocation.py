@@ -34,6 +34,7 @@ from shared.errors import NotFound
 DEFAULT_INTERVAL_S = 2.0
 OUTPUT_HELP = "Output format; json prints the API response."
 _DURATIONS_S = {"s": 1, "m": 60, "h": 3600, "d": 86400}
+DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 
 Function = TypeVar("Function", bound=Callable[..., Any])
 
@@ -212,6 +213,29 @@ class DateOption(click.ParamType[str]):
         except (ValueError, OverflowError):
             examples = "2030-01-31, '2030-01-31 18:00' or 2030-01-31T17:00Z"
             self.fail(f"{value!r} is not a date; write {examples}", param, ctx)
+
+
+class Weekdays(click.Choice[str]):
+    """Days such as ``Monday``, ``mon,wed`` or ``mon-fri``; use it with ``merge_days``."""
+
+    def __init__(self) -> None:
+        super().__init__(DAYS)
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        numbers = {name: number for number, day in enumerate(DAYS) for name in (day, day[:3])}
+        days: list[str] = []
+        for term in str(value).lower().split(","):
+            ends = [end.strip() for end in term.split("-", 1)]
+            if not numbers.keys() >= {*ends}:
+                self.fail(f"{value!r} is no day; write monday, mon,wed or mon-fri", param, ctx)
+            first, last = numbers[ends[0]], numbers[ends[-1]]
+            days += (DAYS * 2)[first : first + (last - first) % len(DAYS) + 1]
+        return ",".join(days)
+
+
+def merge_days(_: click.Context, __: click.Parameter, lists: tuple[str, ...]) -> tuple[str, ...]:
+    """Return each day of a repeated option once."""
+    return tuple(dict.fromkeys(day for days in lists for day in days.split(",")))
 
 
 class KeyValue(click.ParamType[tuple[str, str]]):

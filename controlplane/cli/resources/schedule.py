@@ -13,9 +13,12 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.invocation import (
+    DAYS,
     Invocation,
     KeyValue,
+    Weekdays,
     Whole,
+    merge_days,
     once_each,
     output_option,
     pass_invocation,
@@ -26,7 +29,6 @@ from controlplane.cli.core.output import Format, Table
 from sdk.views.schedule import SchedulePlan, ScheduleView
 
 _SCHEDULES = "schedules"
-_DAYS = ("monday", "tuesday", "wednesday", "thursday", "friday", "saturday", "sunday")
 _TIME = {"metavar": "HH:MM"}
 # By field: its option, help text and other arguments.
 _OPTIONS: dict[str, tuple[str, str, dict[str, Any]]] = {
@@ -44,8 +46,8 @@ _OPTIONS: dict[str, tuple[str, str, dict[str, Any]]] = {
     "peak_min": ("--min", "Least number of members during the peak.", {"type": int}),
     "days": (
         "--day",
-        "Only on this day of the week; repeatable.",
-        {"type": click.Choice(_DAYS), "multiple": True},
+        "Only on these days, such as monday or mon-fri; repeatable.",
+        {"type": Weekdays(), "multiple": True, "callback": merge_days, "metavar": "DAYS"},
     ),
     "timezone": ("--timezone", "Time zone, such as Europe/Berlin; initially UTC.", {}),
     "except_dates": (
@@ -192,7 +194,7 @@ def _subject(seen: ScheduleView) -> str:
 
 
 def _days(seen: ScheduleView) -> str:
-    return ",".join(day[:3] for day in _DAYS if day in seen.days) or "daily"
+    return ",".join(day[:3] for day in DAYS if day in seen.days) or "daily"
 
 
 def _table(schedules: Sequence[ScheduleView], _: datetime) -> Table:

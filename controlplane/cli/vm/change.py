@@ -25,7 +25,13 @@ from controlplane.cli.vm.container_changes import (
     restart_if_running,
 )
 from controlplane.cli.vm.containers import CONTAINER_OF_POINTER, CommandWithArguments
-from controlplane.cli.vm.expiry import EXPIRY_OF_POINTER, expiry_options, expiry_words, pop_expiry
+from controlplane.cli.vm.expiry import (
+    EXPIRY_OF_POINTER,
+    expiry_options,
+    expiry_words,
+    pop_expiry,
+    warn_of_bare_numbers,
+)
 from controlplane.cli.vm.explain import at_odds
 from controlplane.cli.vm.hardware import HardwareOption
 from controlplane.cli.vm.next_size import next_size_patch, size_words
@@ -187,6 +193,7 @@ def set_fields(
     merge(body, update)
     if not body:
         raise click.UsageError("nothing to change: add an option, such as --name")
+    warn_of_bare_numbers(invocation, body)
     if dry_run:
         show_dry_runs(invocation, form, (vm,), lambda _: _patch(invocation, vm, body, DRY_RUN))
         return

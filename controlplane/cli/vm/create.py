@@ -23,7 +23,7 @@ from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.vm import any_cell
 from controlplane.cli.vm.containers import CommandWithArguments, container_options, pop_container
-from controlplane.cli.vm.expiry import expiry_options, expiry_words
+from controlplane.cli.vm.expiry import expiry_options, expiry_words, warn_of_bare_numbers
 from controlplane.cli.vm.explain import refusal_summary, show_plan
 from controlplane.cli.vm.fields import spec_fields
 from controlplane.cli.vm.key_files import key_name
@@ -101,6 +101,7 @@ def create(
     if not isinstance(name, str) or not name:
         raise click.UsageError("the VM needs a name: add NAME, or set name in the file")
     output = invocation.output(form)
+    warn_of_bare_numbers(invocation, body)
     try:
         choice = any_cell.choice_query(invocation, body, cell_labels, prefer) if is_global else None
         if dry_run and choice is not None:

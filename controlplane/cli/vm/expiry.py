@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from contextlib import suppress
+from datetime import UTC, datetime, timedelta
 from typing import Any
 
 import click
 
 from controlplane.cli.core import output as out
-from controlplane.cli.core.invocation import DateOption, Function, Whole
+from controlplane.cli.core.invocation import DateOption, Function, Invocation, Whole
 from sdk.views.vm import VmView
 
 EXPIRY_OF_POINTER = {
@@ -16,6 +18,23 @@ EXPIRY_OF_POINTER = {
     "/expiry/keep_s": "--keep-for",
 }
 _UNITS_S = (("d", 86400), ("h", 3600), ("m", 60), ("s", 1))
+# The key in click's ``meta`` of the options that were given without a unit, with their numbers.
+_BARE = f"{__name__}.bare"
+
+
+class _Seconds(Whole):
+    """Notes a number without a unit, which may be meant as days."""
+
+    def __init__(self) -> None:
+        super().__init__(1, "seconds")
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> float:
+        seconds = super().convert(value, param, ctx)
+        if ctx and param and isinstance(value, str) and not value[-1].isalpha():
+            ctx.meta.setdefault(_BARE, {})[param.opts[0]] = seconds
+        return seconds
 
 
 _OPTIONS = (
@@ -28,13 +47,13 @@ _OPTIONS = (
     click.option(
         "--for",
         "for_s",
-        type=Whole(1, "seconds"),
+        type=_Seconds(),
         help="Like --until, after this time from now, such as 8h.",
     ),
     click.option(
         "--keep-for",
         "keep_s",
-        type=Whole(1, "seconds"),
+        type=_Seconds(),
         help="Time from the expired VM's shutdown to its deletion.  [default: 7d]",
     ),
 )
@@ -56,6 +75,29 @@ def pop_expiry(options: dict[str, Any]) -> dict[str, Any]:
     if given:
         raise click.UsageError("--no-expiry excludes --until, --for and --keep-for")
     return {"expiry": None}
+
+
+def warn_of_bare_numbers(invocation: Invocation, body: dict[str, Any]) -> None:
+    """Say that an expiry's numbers without a unit are seconds, and which times follow."""
+    bare = click.get_current_context().meta.get(_BARE, {})
+    if not bare:
+        return
+    expiry, times = body["expiry"], []
+    with suppress(OverflowError, TypeError, ValueError):  # The API refuses such values.
+        end = invocation.terminal.now() + timedelta(seconds=expiry.get("for_s", 0))
+        end = datetime.fromisoformat(expiry["until"]) if "until" in expiry else end
+        if expiry.keys() & {"for_s", "until"}:
+            times.append(f"the VM expires at {out.stamp(end.astimezone(UTC))}")
+        if "keep_s" in expiry and times:
+            deletion = end.astimezone(UTC) + timedelta(seconds=expiry["keep_s"])
+            times.append(f"it is deleted from {out.stamp(deletion)} on")
+        elif "keep_s" in expiry:
+            times.append(f"the VM is deleted {expiry['keep_s']} seconds after it has expired")
+    units = (
+        f"{option} {number} means {number} seconds (for days, write {number}d)"
+        for option, number in sorted(bare.items())
+    )
+    invocation.terminal.tell(f"warning: {'; '.join((*units, *times))}")
 
 
 def expiry_words(vm: VmView) -> str:

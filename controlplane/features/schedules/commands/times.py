@@ -36,6 +36,18 @@ def next_times(schedule: VmSchedule, now: datetime) -> Iterator[Time]:
     return (due for day in _days(schedule, now, 1) for due in day if due.at > now)
 
 
+def skipped_time(before: VmSchedule, changed: VmSchedule, now: datetime) -> Time | None:
+    """Return a start or shutdown that a change has moved into the past, where it never comes."""
+    had, due = last_time(before, now), last_time(changed, now)
+    if due is None or not changed.is_for_power:
+        return None
+    if had is None:
+        return due
+    zone = known_zone(changed.timezone)
+    is_same_day = had.at.astimezone(zone).date() == due.at.astimezone(zone).date()
+    return None if due.at <= had.at or (is_same_day and had.action is due.action) else due
+
+
 def _days(schedule: VmSchedule, now: datetime, direction: int) -> Iterator[list[Time]]:
     """Yield the times of each day on which the schedule acts, forwards or backwards from now."""
     zone = known_zone(schedule.timezone)

@@ -75,8 +75,9 @@ async def change_schedule(
     context: Context, principal: Principal, reference: str, patch: VmSchedulePatch
 ) -> ScheduleView:
     """Change a schedule and return it. Raises Forbidden, NotFound, ValidationFailed."""
-    command = _change(context, principal, reference, patch)
-    return await _view_after(context, await context.execute(command))
+    before = find_item(context, principal, SCHEDULE_KIND, reference).record
+    command = _change(context, principal, before, patch)
+    return await _view_after(context, await context.execute(command), before)
 
 
 @needs(*_WRITES)
@@ -84,7 +85,8 @@ async def plan_schedule_change(
     context: Context, principal: Principal, reference: str, patch: VmSchedulePatch
 ) -> SchedulePlan:
     """Return what a changed schedule would do. Raises what ``change_schedule`` raises."""
-    return await plan_of(context, _change(context, principal, reference, patch).changed)
+    before = find_item(context, principal, SCHEDULE_KIND, reference).record
+    return await plan_of(context, _change(context, principal, before, patch).changed, before)
 
 
 @needs(read_permission(VmSchedule), Permission.VMS_READ)
@@ -133,9 +135,8 @@ def _creation(context: Context, principal: Principal, new: NewSchedule) -> Creat
 
 
 def _change(
-    context: Context, principal: Principal, reference: str, patch: VmSchedulePatch
+    context: Context, principal: Principal, schedule: VmSchedule, patch: VmSchedulePatch
 ) -> ChangeSchedule:
-    schedule = find_item(context, principal, SCHEDULE_KIND, reference).record
     if schedule.vm_group is not None:
         authorize(principal, write_permission(VmGroup))
     changed = replace(schedule, **_given(patch))
@@ -149,11 +150,13 @@ def _given(patch: VmSchedulePatch) -> dict[str, Any]:
     return {field: value for field, value in values if value is not UNSET}
 
 
-async def _view_after(context: Context, schedule_id: str) -> ScheduleView:
+async def _view_after(
+    context: Context, schedule_id: str, before: VmSchedule | None = None
+) -> ScheduleView:
     """Return a schedule with its warnings after a change. Raises DeletedSince."""
     if (schedule := context.state.find(VmSchedule, schedule_id)) is None:
         return item_after(context, SCHEDULE_KIND, schedule_id)
-    return (await plan_of(context, schedule)).schedule
+    return (await plan_of(context, schedule, before)).schedule
 
 
 def _deletion(schedule_id: str, by: Author) -> Command[str]:

@@ -18,7 +18,7 @@ from controlplane.features.schedules.commands.steps import (
     can_snapshot,
     selects,
 )
-from controlplane.features.schedules.commands.times import Time, next_times
+from controlplane.features.schedules.commands.times import Time, next_times, skipped_time
 from controlplane.features.schedules.schemas import (
     ScheduledTime,
     ScheduledVm,
@@ -80,8 +80,10 @@ def _summary(schedule: VmSchedule) -> str:
     return ", ".join(filter(None, (begin and f"start {begin}", end and f"shut down {until}")))
 
 
-async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
-    """Return what a schedule does at its next time, and what may not be meant."""
+async def plan_of(
+    context: Context, schedule: VmSchedule, before: VmSchedule | None = None
+) -> SchedulePlan:
+    """Return what a schedule does next, and what may not be meant; ``before`` a change of it."""
     state, now = context.state, context.clock.now()
     times, others = _coming(schedule, now, 1), _power_schedules(state, schedule)
     notable = {*schedule.skips, *(schedule.run.waiting if schedule.run else ())}
@@ -111,6 +113,8 @@ async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
             f"{counted(len(crowded), 'VM')} together ({some(sorted(crowded))}), so each deletes "
             "its oldest early: lower --keep"
         )
+    if before is not None and (skipped := skipped_time(before, schedule, now)):
+        warnings += await _skip_warnings(state, schedule, skipped)
     if members:
         warnings.append(f"leaves out {counted(members, 'member')} of VM groups")
     if not count and schedule.vm_group is None:
@@ -130,6 +134,25 @@ async def plan_of(context: Context, schedule: VmSchedule) -> SchedulePlan:
     )
     view = replace(schedule_view(state, schedule, now), warnings=tuple(warnings))
     return SchedulePlan(schedule=view, vm_count=count, vms=tuple(vms))
+
+
+async def _skip_warnings(state: ClusterState, schedule: VmSchedule, skipped: Time) -> list[str]:
+    """Return a warning if there are VMs on which a skipped time would have acted."""
+    names = [
+        vm.name
+        async for vm in vms_of_tenant(state, schedule.tenant, 1)
+        if selects(schedule, vm) and any(_actions(state, vm, [(skipped, schedule)]))
+    ]
+    if not names:
+        return []
+    local, ending = skipped.at.astimezone(known_zone(schedule.timezone)), "s" * (len(names) == 1)
+    is_start = skipped.action is ScheduledAction.START
+    fate = f"stay{ending} off" if is_start else f"keep{ending} running"
+    return [
+        f"the {skipped.action.value} on {local:%a %H:%M} has passed, and is not made up: "
+        f"{counted(len(names), 'VM')} {fate} ({some(sorted(names))}) unless you run novacron vm "
+        f"{skipped.action.value}"
+    ]
 
 
 def _snapshot_schedules(state: ClusterState, schedule: VmSchedule) -> list[VmSchedule]:

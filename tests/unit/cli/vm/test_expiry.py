@@ -60,3 +60,15 @@ def test_errors_name_their_options(admin):
     assert re.search("is in the past.*is only 8 s", refusal, re.DOTALL)
     assert "is not a date; write 2030-01-31" in admin.fails(2, f"{CREATE} --until tomorrow")
     assert "--no-expiry excludes" in admin.fails(2, "vm set test-1 --no-expiry --for 1h")
+
+
+def test_bare_number_stays_seconds_and_gets_a_warning_with_the_times(admin):
+    admin.does(f"{CREATE} --for 90 --keep-for 90")
+    assert "--for 90 means 90 seconds (for days, write 90d)" in admin.stderr
+    assert "expires at 2026-11-01T12:01:30Z" in admin.stderr
+    assert "deleted from 2026-11-01T12:03:00Z" in admin.stderr
+
+    admin.does("vm set test-1 --keep-for 600")
+    assert "--keep-for 600 means 600 seconds" in admin.stderr
+    admin.does("vm set test-1 --for 90s")
+    assert admin.stderr == ""

@@ -123,6 +123,51 @@ def test_dry_run_shows_times_and_vms_and_creates_nothing(office):
     assert "office" not in office.does("schedule ls")
 
 
+@pytest.mark.parametrize(
+    ("days", "expected"),
+    [
+        ("Monday", "mon"),
+        ("mon-fri", "mon,tue,wed,thu,fri"),
+        ("Sat-mon --day sun", "mon,sat,sun"),
+        ("mon,wed", "mon,wed"),
+    ],
+)
+def test_days_are_accepted_as_people_write_them(office, days, expected):
+    assert f" {expected}\n" in office.does(f"{OFFICE} --day {days} --dry-run")
+
+
+def test_unknown_day_is_refused_with_examples(office):
+    for days in ("mo", "mon-", "mon-wed-fri"):
+        assert "mon-fri" in office.fails(2, f"{OFFICE} --day {days}")
+
+
+@pytest.mark.parametrize(
+    ("clock", "day", "change", "warning"),
+    [
+        ("06:00", 2, "--start 05:30", "05:30 has passed, and is not made up: 1 VM stays off"),
+        ("06:00", 2, "--start 06:30", ""),
+        ("06:00", 2, "--shutdown 20:00", ""),
+        (
+            "18:00",
+            1,
+            "--shutdown 17:00",
+            "is not made up: 1 VM keeps running (web)",
+        ),
+        ("18:00", 1, "--start 08:00", ""),
+    ],
+)
+def test_change_warns_of_a_time_that_it_skips(office, clock, day, change, warning):
+    office.does(OFFICE)
+    if day == 2:
+        office.at("19:00")
+        office.power_off("web")
+    office.at(clock, day)
+
+    for option in (" --dry-run", ""):
+        office.does(f"schedule set office {change}{option}")
+        assert warning in office.stderr if warning else not office.stderr
+
+
 def test_evening_and_morning_touch_only_what_the_schedule_shut_down(office):
     for name in ("stopped", "kept-off", "night-job", "self-off"):
         office.add(name)
