@@ -6,7 +6,6 @@ import os
 import warnings
 from collections.abc import Collection, Iterator, Mapping
 from datetime import datetime
-from http import HTTPStatus
 from pathlib import Path
 from typing import Any, TypedDict, TypeGuard, TypeVar
 from urllib.parse import quote, urlencode
@@ -14,7 +13,7 @@ from urllib.parse import quote, urlencode
 import msgspec
 from msgspec import UNSET
 
-from .errors import ApiError, InvalidArgument, UnsupportedServer
+from .errors import ApiError, InvalidArgument, UnsupportedServer, lacks_route
 from .replicas import PIECE_BYTES, Response, decode
 from .route_facts import VERSION
 from .transport import JSON, Query, Transport, has_succeeded, release_of
@@ -70,8 +69,7 @@ class ServerRelease:
         """Raise UnsupportedServer if a request was refused because the server is older."""
         problem = error.problem
         lacking = [fault.pointer for fault in problem.errors if fault.code == "unknown_field"]
-        is_unknown_path = problem.code == "not_found" and "no such path" in problem.detail
-        if not (lacking or is_unknown_path or problem.status == HTTPStatus.METHOD_NOT_ALLOWED):
+        if not (lacking or lacks_route(problem)):
             return
         version = self._transport.server_version()
         if release_of(version) < release_of(VERSION):

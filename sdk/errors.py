@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from http import HTTPStatus
+
 from msgspec import Struct
 
 
@@ -125,3 +127,9 @@ class UnsupportedServer(ClientError):
     def __init__(self, message: str, hint: str = "", version: str = "") -> None:
         super().__init__(message, hint)
         self.version = version
+
+
+def lacks_route(problem: Problem) -> bool:
+    """Return whether a server does not know the path or the method of a request."""
+    is_unknown_path = problem.code == "not_found" and "no such path" in problem.detail
+    return is_unknown_path or problem.status == HTTPStatus.METHOD_NOT_ALLOWED

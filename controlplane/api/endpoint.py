@@ -335,8 +335,10 @@ class Endpoint:
 
     def _check_login(self, request: _Request) -> None:
         """Raise Unauthenticated if the login has ended while the request waited."""
-        permission = request.route.permission
-        if permission and not still_holds(self._context, request.principal, permission):
+        route, principal = request.route, request.principal
+        is_held = route.permission in principal.permissions
+        permission = route.permission if is_held else route.or_permission or route.permission
+        if permission and not still_holds(self._context, principal, permission):
             raise Unauthenticated("the session ended while the request was waiting: log in again")
 
     async def _write(self, request: _Request, raw: bytes, body: object) -> Response:

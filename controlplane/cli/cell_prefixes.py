@@ -27,7 +27,10 @@ def without_cell_prefixes(command: Level, words: list[str], invocation: Invocati
         is_name = is_creation or kind_of(context, parameter) in _KINDS
         if not (isinstance(parameter, click.Argument) and is_name):
             continue
-        matches = [_PREFIXED.fullmatch(text) for text in command.texts(parameter.name)]
+        # ``vm label`` has KEY=VALUE and KEY- among its VMs.
+        texts = command.texts(parameter.name)
+        names = [text for text in texts if "=" not in text and not text.endswith("-")]
+        matches = [_PREFIXED.fullmatch(name) for name in names]
         if any(matches) and not all(matches):
             raise click.UsageError("write the cell before all names, or use --cell", context)
         for match in filter(None, matches):

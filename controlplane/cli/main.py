@@ -242,6 +242,7 @@ def _run_command(arguments: Sequence[str], invocation: Invocation) -> int:
         status = novacron.main(words, prog_name=PROGRAM, standalone_mode=False, obj=invocation)
     except (ApiProblem, Several) as error:
         invocation.add_tenant_hint(error)
+        invocation.name_older_release(error)
         if invocation.error_format != Format.JSON:
             from controlplane.cli.core.suggestions import suggest_names
 

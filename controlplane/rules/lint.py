@@ -16,6 +16,24 @@ _REFERENCE = re.compile(rf"(?<![\w.])\.?(?P<path>(?:vm|node|cell|event)\b{_PATH}
 _LOOP = re.compile(r"(?P<list>[\w.]+)\s*\.\s*(?:all|exists|exists_one)\s*\(\s*(?P<item>\w+)\s*,")
 _SHARED = re.compile(r"""(?<!labels)(?:\.\s*shared\b|\[\s*['"]shared['"])""")
 _ALLOWED_IMAGE = re.compile(r"\.\s*image\s*(?:==|in\b|\.\s*startsWith)|==\s*[\w.]+\.image\b")
+_NAME = r"""['"][\w.-]+['"]"""
+_DATA_KEY = re.compile(
+    r"""\bevent\.data(?:\.(\w+)\b(?!\s*\()|\[['"](\w+)['"]\])"""
+    r"""|['"](\w+)['"]\s+in\s+event\.data(?![\w.\[])"""
+)
+
+
+def compared_texts(text: str, field: str) -> list[str]:
+    """Return the names that an expression compares with a field, given as a pattern of its end."""
+    after = rf"{field}\s*(?:[=!]=\s*{_NAME}|in\s*\[[^\]]*\])"
+    before = rf"{_NAME}\s*[=!]=\s*[\w.]*?{field}\b"
+    comparisons = " ".join(re.findall(f"{after}|{before}", text))
+    return list(dict.fromkeys(name[1:-1] for name in re.findall(_NAME, comparisons)))
+
+
+def data_keys(text: str) -> list[str]:
+    """Return the keys of ``event.data`` that an expression reads or tests for."""
+    return list(dict.fromkeys("".join(keys) for keys in _DATA_KEY.findall(text)))
 
 
 def reads(text: str, *prefixes: str) -> bool:

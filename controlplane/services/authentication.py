@@ -197,7 +197,12 @@ class Authenticator:
             tenant = hub_assertions.local_tenant(self._state, tenant)
         else:
             credential, expires_at = self._credential(shown.token, now)
-        rights = rights_of(self._state, credential, tenant)
+        try:
+            rights = rights_of(self._state, credential, tenant)
+        except NotFound:
+            if tenant == shown.tenant:
+                raise
+            raise _no_tenant(shown.tenant) from None  # without its id in this cell
         if expires_at is not None:
             rights = _until(rights, expires_at)
         if credential in self._state.api_keys:

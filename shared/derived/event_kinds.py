@@ -98,6 +98,15 @@ CLUSTER_EVENTS = _kinds(
     "vault: created deleted joined unusable usable",
 )
 EVENTS = TENANT_EVENTS | CLUSTER_EVENTS
+# The keys in the data of events about VMs, nodes and alerts, for warnings about event rules.
+_DATA_KEYS = """
+    address agent backup behind boot_id changed changed_snapshots clone clone_name code count
+    destination detail devices disk domain effect files generation labels left_alone_on mac
+    memory_mib missing_from missing_until mode name network new_node new_node_name node node_name
+    operation original original_name part plug pool power proof reason reasons recorded_node replica
+    retained rule severity source summary taint target to uses vcpus vms volumes why
+"""
+DATA_KEYS = frozenset(_DATA_KEYS.split())
 AUDIT_ACTIONS = _kinds(
     "access: refused",
     "admission_rule: change create delete exempt unexempt",

@@ -7,10 +7,12 @@ from collections.abc import Set
 
 import pytest
 
+from controlplane.features.policies.services.unknown_names import name_warnings
 from controlplane.record_kinds import RESOURCES
 from shared.derived.event_kinds import AUDIT_ACTIONS, CLUSTER_EVENTS, TENANT_EVENTS
 from tests.reference.pages import COMMAND
 from tests.reference.recorded_kinds import Place, Source
+from tests.worlds.api.world import World
 
 # Helpers that serve several kinds of record: there, the record decides whose event it is.
 SHARED_HELPERS = ("resources/library.py", "resources/shares.py", "identity/accounts.py")
@@ -56,3 +58,14 @@ def test_list_of_audit_actions_matches_the_source(source: Source) -> None:
     recorded = {"cluster.restore", *(kind for kind, _, _ in source.recorded("audit"))}
     wrong = corrections("AUDIT_ACTIONS", AUDIT_ACTIONS, recorded)
     assert not wrong, "\n".join(wrong)
+
+
+def test_no_recorded_key_of_an_event_counts_as_misspelt(source: Source) -> None:
+    subjects = ("vm.", "node.", "alert.")
+    calls = (call for kind, _, call in source.recorded("event") if kind.startswith(subjects))
+    keys = {keyword.arg for call in calls for keyword in call.keywords} - {None, "tenant"}
+    state = World().state
+
+    wrong = [key for key in keys if any(name_warnings(state, f"event.data.{key}"))]
+
+    assert wrong == [], "add them to DATA_KEYS in shared/derived/event_kinds.py"

@@ -5,6 +5,7 @@ from __future__ import annotations
 from controlplane.api.answer import JSON_LINES
 from controlplane.api.route import Route, get, post
 from controlplane.services import events
+from controlplane.services.context import Permission
 from controlplane.services.history import audit, operations
 from controlplane.services.vm import migrations
 
@@ -17,6 +18,7 @@ ROUTES: tuple[Route, ...] = (
         "/operations/{operation}",
         operations.get_operation,
         "Get an operation, optionally waiting for it to finish",
+        or_permission=Permission.VMS_WRITE,
     ),
     post(
         "/operations/{operation}/actions/cancel",

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Mapping
+from contextlib import suppress
 from datetime import date, datetime, time
 from typing import Any, TypeVar
 
@@ -27,9 +28,10 @@ from controlplane.cli.core.errors import ApiProblem, CliError, Several, from_sdk
 from controlplane.cli.core.output import Format, Output
 from controlplane.cli.core.renewed_login import RenewedLogin
 from controlplane.cli.core.terminal import Terminal
-from sdk.errors import ClientError
+from sdk.errors import ClientError, lacks_route
 from sdk.transport import ALL_CELLS, Transport, new_traceparent
 from shared.errors import NotFound
+from shared.version import VERSION, release_of
 
 DEFAULT_INTERVAL_S = 2.0
 OUTPUT_HELP = "Output format; json prints the API response."
@@ -125,6 +127,17 @@ class Invocation:
         tenant, remedy = self._tenant_choice()
         if error.problem.detail == f"there is no tenant {tenant!r}":
             error.hint = remedy
+
+    def name_older_release(self, error: CliError) -> None:
+        """Let an error about an unknown route say that the cluster is older than this command."""
+        if not isinstance(error, ApiProblem) or not lacks_route(error.problem):
+            return
+        with suppress(CliError, ClientError):
+            version = self.transport.server_version()
+            if release_of(version) < release_of(VERSION):
+                detail = f"the cluster runs NovaCron {version}, which lacks this feature"
+                error.problem = msgspec.structs.replace(error.problem, detail=detail)
+                error.hint = f"upgrade the cluster to {VERSION}"
 
     def _tenant_choice(self) -> tuple[str, str]:
         """Return the chosen tenant, and how to choose another one where it was chosen."""

@@ -29,6 +29,7 @@ from controlplane.cli.core.output import Format, Output, printable
 from controlplane.cli.core.terminal import Terminal
 from sdk.errors import Problem
 from sdk.views.operation import OperationView
+from shared.errors import Forbidden
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # One long poll: short enough to show each phase, long enough to cause little load.
@@ -128,6 +129,13 @@ def await_operation(invocation: Invocation, started: Started, until_s: float | N
             f"stopped waiting; {_title(started)} continues",
             resume(started.operation.id),
             undo((started.operation,)),
+        ) from None
+    except ApiProblem as error:
+        if error.problem.code != Forbidden.code:
+            raise
+        raise WaitTimedOut(
+            f"{_title(started)} was accepted and continues, but {error}",
+            "use --no-wait, or an API key with the scope operations:read",
         ) from None
     finally:
         progress.close()

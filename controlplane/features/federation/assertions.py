@@ -8,11 +8,10 @@ from controlplane.encryption import available
 from controlplane.features.federation.hub_key import private_key
 from controlplane.services.authentication import limits_of
 from controlplane.services.context import Context, Principal
-from controlplane.services.hub_assertions import HUB_TENANT_PREFIX, Asserted, sign
+from controlplane.services.hub_assertions import Asserted, sign
 from controlplane.state import ClusterState
 from shared.errors import Forbidden, Unavailable
 from shared.records.federation import HUB_KEY, Cell, HubKey
-from shared.records.identity import Tenant
 
 # The rest of an assertion's minute is for the way, and for clocks that differ.
 REUSED_FOR = timedelta(seconds=15)
@@ -45,12 +44,6 @@ def assertion_for(context: Context, cell: Cell, principal: Principal | None) -> 
         cache.clear()
     cache[asserted, address] = token, now
     return token
-
-
-def tenant_header(state: ClusterState, cell: Cell, wanted: str) -> str:
-    """Return the tenant header for a member: the hub's tenant if it is there, else its own."""
-    tenant = state.named(Tenant, wanted)
-    return HUB_TENANT_PREFIX + tenant.id if tenant and cell.id in tenant.cells else wanted
 
 
 def _asserted(state: ClusterState, cell: Cell, principal: Principal) -> Asserted:

@@ -29,6 +29,7 @@ from controlplane.services.schemas.views import (
 from controlplane.services.scope import (
     authorize,
     needs,
+    needs_either,
     object_ids,
     owners_seen,
     scope_fingerprint,
@@ -54,15 +55,17 @@ CLOCKS_DIFFER_MAX = timedelta(minutes=5)
 _NODES = "/nodes/"
 
 
-@needs(Permission.OPERATIONS_READ)
+@needs_either(Permission.OPERATIONS_READ, Permission.VMS_WRITE)
 async def get_operation(
     context: Context, principal: Principal, operation_id: str, query: WaitQuery
 ) -> OperationView:
     """Return an operation once it has ended, or after ``query.wait`` seconds.
 
-    Raises Forbidden, NotFound.
+    Whoever may change VMs may follow their own changes. Raises Forbidden, NotFound.
     """
     operation = await _found(context, principal, operation_id)
+    if operation.by != principal.name or not operation.kind.startswith("vm."):
+        authorize(principal, Permission.OPERATIONS_READ)
     if query.wait and operation.state not in OPERATION_ENDS:
         await _ended(context.state, operation_id, query.wait)
         operation = await _found(context, principal, operation_id)

@@ -24,7 +24,7 @@ from controlplane.api.endpoint import ABORT
 from controlplane.api.other_cells import ForeignRequest
 from controlplane.api.problems import PROBLEM_JSON
 from controlplane.api.stream import EVENT_STREAM, SEND_TIMEOUT_S
-from controlplane.features.federation.assertions import assertion_for, tenant_header
+from controlplane.features.federation.assertions import assertion_for
 from controlplane.features.federation.port import (
     READS,
     RESPONSE_BYTES_MAX,
@@ -38,6 +38,7 @@ from controlplane.features.federation.routes.proxied_consoles import with_own_ti
 from controlplane.features.federation.services.access import (
     check_access,
     member_for,
+    tenant_header,
     watch_access,
 )
 from controlplane.services.revisions import parse_cluster_revision
@@ -116,7 +117,9 @@ async def _outbound(request: ForeignRequest, cell: Cell, written: dict[str, str]
         body, headers["content-length"] = body_pieces(request.receive), length or ""
     elif route.method not in READS:
         body = await read_body(request.receive, None if length is None else length.encode())
-    headers["x-novacron-tenant"] = tenant_header(context.state, cell, request.tenant)
+    headers["x-novacron-tenant"] = tenant_header(
+        context.state, cell, request.principal, request.tenant
+    )
     headers["x-novacron-min-revision"] = _min_revision(request, cell, written)
     if invalid := [name for name, value in headers.items() if not value.isprintable()]:
         raise MalformedRequest(f"control characters are not allowed in {', '.join(invalid)}")

@@ -12,10 +12,12 @@ from controlplane.services.authentication import (
     still_allows,
 )
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.hub_assertions import HUB_TENANT_PREFIX
 from controlplane.services.roles import role_within
 from controlplane.state import ClusterState
 from shared.errors import CellRefused, Forbidden, Unauthenticated, UnknownCell
 from shared.records.federation import Cell, CellState
+from shared.records.identity import Tenant
 
 # How soon a stream or a console notices that its login has ended.
 LOGIN_POLL_S = 1.0
@@ -54,6 +56,19 @@ def member_for(state: ClusterState, principal: Principal, reference: str) -> Cel
     if cell.state is not CellState.JOINED:
         raise CellRefused(f"cell {cell.name} takes no requests, because it is {cell.state.value}")
     return cell
+
+
+def tenant_header(state: ClusterState, cell: Cell, principal: Principal, wanted: str) -> str:
+    """Return the tenant header for a member: the hub's tenant if it is there, else its own.
+
+    For somebody without a role in it, the hub's tenant does not exist.
+    """
+    tenant, account = state.named(Tenant, wanted), account_of(state, principal.account)
+    if tenant is None or account is None or cell.id not in tenant.cells:
+        return wanted
+    role = role_within(granted_in_cell(state, account, cell), tenant.id)
+    is_seen = role is not None and principal.scope.limit in ("", tenant.id)
+    return HUB_TENANT_PREFIX + tenant.id if is_seen else wanted
 
 
 def check_access(context: Context, cell_id: str, credential: str) -> None:

@@ -20,6 +20,7 @@ from controlplane.features.policies.schemas import (
     NewAdmissionRule,
     NewExemption,
 )
+from controlplane.features.policies.services.unknown_names import name_warnings
 from controlplane.rules.lint import expression_faults, expression_warnings, image_warnings
 from controlplane.rules.policy_facts import ADMISSION
 from controlplane.services.context import Context, Principal, write_permission
@@ -45,8 +46,12 @@ async def rule_faults(
     return (*faults, FieldError("/of_tenant", "not_found", f"there is no tenant {of_tenant!r}"))
 
 
-def rule_warnings(expression: str) -> tuple[str, ...]:
-    return expression_warnings(expression, ADMISSION) + image_warnings(expression)
+def rule_warnings(state: ClusterState, rule: AdmissionRule) -> tuple[str, ...]:
+    text = rule.expression
+    warnings = [*expression_warnings(text, ADMISSION), *image_warnings(text)]
+    if rule.of_tenant and state.find(Tenant, rule.of_tenant) is None:
+        warnings.append("its tenant has been deleted, so it applies to no VM: delete the rule")
+    return (*warnings, *name_warnings(state, text))
 
 
 def new_rule(context: Context, new: NewAdmissionRule) -> AdmissionRule:
@@ -143,7 +148,7 @@ def _view(context: Context, stored: Versioned[AdmissionRule]) -> AdmissionRuleVi
         rule,
         of_tenant=_tenant_name(context.state, rule.of_tenant) or None,
         exemptions=tuple(_exemptions(context, rule)),
-        warnings=rule_warnings(rule.expression),
+        warnings=rule_warnings(context.state, rule),
     )
 
 

@@ -19,6 +19,7 @@ from controlplane.features.policies.schemas import (
     EventRuleView,
     NewEventRule,
 )
+from controlplane.features.policies.services.unknown_names import name_warnings
 from controlplane.rules.lint import expression_faults, expression_warnings
 from controlplane.rules.policy_facts import EVENTS
 from controlplane.services.context import Context, Principal, write_permission
@@ -138,8 +139,9 @@ async def set_state(
     return item_after(context, EVENT_RULES, await context.execute(command))
 
 
-def _warnings(rule: EventRule) -> Iterator[str]:
+def _warnings(context: Context, rule: EventRule) -> Iterator[str]:
     yield from expression_warnings(rule.condition, EVENTS)
+    yield from name_warnings(context.state, rule.condition)
     for kind in rule.on:
         if why := _why_impossible(kind, rule.action):
             yield why
@@ -159,7 +161,7 @@ def _view(context: Context, stored: Versioned[EventRule]) -> EventRuleView:
         rule,
         target=target.name if target else rule.target or None,
         log=rule.status.log,
-        warnings=tuple(_warnings(rule)),
+        warnings=tuple(_warnings(context, rule)),
     )
 
 

@@ -33,7 +33,8 @@ from controlplane.features.policies.services.admission_rules import (
     rule_warnings,
 )
 from controlplane.rules.admission import Failures, expression_set
-from controlplane.services.context import Context, Permission, Principal, Scope
+from controlplane.services.authentication import tenant_name
+from controlplane.services.context import Context, Permission, Principal, Scope, read_permission
 from controlplane.services.pages import LIMIT_MAX
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.scope import find_any_vm, needs, shown
@@ -65,7 +66,7 @@ async def list_violations(
     if query.rule is not None:
         rules = [rule for rule in rules if query.rule in (rule.name, rule.id)]
         if not rules:
-            raise NotFound(f"there is no admission rule {shown(query.rule)}")
+            raise _no_rule(context, principal, query.rule)
     if query.vm is None:
         ids = _vm_ids(context, scope) if rules else ()
     else:
@@ -101,7 +102,19 @@ async def check_rule(context: Context, principal: Principal, check: RuleCheck) -
     rule = new_rule(context, new)
     scope = Scope(rule.of_tenant, every=not rule.of_tenant)
     page = await _page(context, scope, [rule], _vm_ids(context, scope), check.cursor, check.limit)
-    return replace(page, warnings=rule_warnings(rule.expression))
+    return replace(page, warnings=rule_warnings(context.state, rule))
+
+
+def _no_rule(context: Context, principal: Principal, reference: str) -> NotFound:
+    """Return the error for a rule outside the scope; only who may read all rules learns of it."""
+    rule = context.state.named(AdmissionRule, reference)
+    if rule is None or read_permission(AdmissionRule) not in principal.permissions:
+        return NotFound(f"there is no admission rule {shown(reference)}")
+    tenant = tenant_name(context.state, rule.of_tenant)
+    return NotFound(
+        f"admission rule {rule.name!r} applies only to tenant {tenant!r}: choose that tenant, or "
+        "all (novacron violations --all-tenants)"
+    )
 
 
 def _vm_ids(context: Context, scope: Scope) -> Sequence[str]:

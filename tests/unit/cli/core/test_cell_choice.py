@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import runpy
 
 import pytest
@@ -9,11 +10,14 @@ import pytest
 from controlplane.cell_files import CellFiles
 from controlplane.cli.core.errors import Exit
 from sdk.transport import Transport
+from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.worlds.cli.fake_api import Cli, FakeApi, Reply, a_vm, listing, problem
 from tests.worlds.cli.fixtures import api, cell, cli
 
 __all__ = ["api", "cell", "cli"]
+
+NO_SUCH_PATH = "the API has no such path"
 
 
 def of_rome(body: object, revision: str = "1.5.5") -> Reply:
@@ -129,3 +133,36 @@ def test_ansible_names_the_cell_and_writes_only_through_a_hub(
         with pytest.raises(module["ApiError"]):
             module["Api"](*arguments).request("DELETE", "/vms/web-1")
     assert api.sent("DELETE") == []
+
+
+def test_labels_are_no_names_that_need_a_cell(cli: Cli) -> None:
+    cli.api.on("PATCH", "vms/web-1", of_rome(a_vm()))
+
+    assert cli.run("vm", "label", "rome/web-1", "a=b", "team/owner-") == Exit.OK, cli.stderr
+
+    (request,) = cli.api.sent("PATCH")
+    assert json.loads(request.body) == {"labels": {"a": "b", "team/owner": None}}
+    assert cells_asked(cli.api) == {"rome"}
+
+
+@pytest.mark.parametrize(("version", "is_older"), [("0.6.0", True), (VERSION, False)])
+def test_command_that_an_older_cluster_lacks_names_its_release(
+    cli: Cli, version: str, is_older: bool
+) -> None:
+    cli.api.on("GET", "openapi.json", {"info": {"version": version}})
+    cli.api.on("POST", "federation/join-tokens", problem(404, "not_found", NO_SUCH_PATH))
+
+    assert cli.run("cell", "join-token") == Exit.NOT_FOUND
+
+    assert ("the cluster runs NovaCron 0.6.0, which lacks this" in cli.stderr) == is_older
+    assert (NO_SUCH_PATH in cli.stderr) != is_older
+
+
+def test_key_that_cannot_follow_an_operation_is_told_that_it_continues(cli: Cli) -> None:
+    operation = {"id": "op-1", "kind": "vm.stop", "state": "running"}
+    cli.api.on("POST", "vms/web-1/actions/stop", Reply(operation, 202))
+    cli.api.on("GET", "operations/op-1", problem(403, "forbidden", "ci lacks operations:read"))
+
+    assert cli.run("vm", "stop", "web-1") == Exit.WAIT_TIMED_OUT
+
+    assert "was accepted and continues, but ci lacks operations:read" in cli.stderr

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from datetime import timedelta
 from typing import Any
 
@@ -16,7 +17,7 @@ from controlplane.services.identity.api_keys import create_api_key
 from controlplane.services.schemas.login_views import NewApiKey
 from shared.errors import Forbidden, Unauthenticated
 from shared.records.cluster import Cluster
-from tests.worlds.api.world import World
+from tests.worlds.api.world import World, new_vm
 
 API = "/api/v1"
 KEYS = f"{API}/api-keys"
@@ -203,3 +204,18 @@ def test_incomplete_api_token_is_refused(change: Any) -> None:
     check = Authenticator(world.state, world.clock, lambda: True, world.context.key_uses)
     with pytest.raises(Unauthenticated):
         check.authenticate(Shown(change(world.token)), "", "", Permission.ME_READ)
+
+
+async def test_a_key_that_writes_vms_follows_only_its_own_operations(world: Keys) -> None:
+    writer = await world.new_token(scopes=["vms:read", "vms:write"])
+    reader = await world.new_token(name="reader", scopes=["vms:read"])
+    async with world.client(token=writer) as client, world.client() as admin:
+        own = (await client.post(f"{API}/vms", json=new_vm("own"))).json()
+        other = (await admin.post(f"{API}/vms", json=new_vm("other"))).json()
+        waiting = asyncio.create_task(world.status(writer, f"/operations/{own['id']}?wait=30"))
+        await client.delete(f"{API}/vms/own")
+
+    assert await waiting == 200
+    assert await world.status(writer, f"/operations/{other['id']}") == 403
+    assert await world.status(writer, "/operations") == 403
+    assert await world.status(reader, f"/operations/{own['id']}") == 403

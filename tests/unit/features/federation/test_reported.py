@@ -78,3 +78,22 @@ async def test_a_cell_that_is_cut_off_has_figures_for_alerts(cells) -> None:
     cells.rome.link.restore()
     await cells.settle()
     assert figures() == [0, 0]
+
+
+@pytest.mark.parametrize("is_limited", [False, True])
+async def test_a_foreign_tenant_looks_like_a_missing_one(cells, is_limited: bool) -> None:
+    for name in ("web", "shop"):
+        await ok(cells.berlin, "POST /tenants", {"name": name})
+    for name in ("web", "shop", "default"):
+        await ok(cells.berlin, f"PATCH /tenants/{name}", {"cells": ["rome"]})
+    await cells.user("bob", "operator", tenant="web")
+    token = await cells.login(cells.berlin, "bob")
+    if is_limited:
+        await cells.grant("bob", "operator", cell="rome")
+        key = {"name": "ci", "tenant": "web"}
+        token = (await ok(cells.berlin, "POST /api-keys", key, token))["token"]
+
+    for name in ("shop", "ghost", "default", "hub:default"):
+        headers = {**IN_ROME, "X-Novacron-Tenant": name}
+        answer = await send(cells.berlin, "GET /vms", token=token, **headers)
+        assert answer.json()["detail"] == f"there is no tenant {name!r}"

@@ -272,6 +272,38 @@ async def test_bad_event_rule_has_every_error(world):
     assert "alert.fired" in errors["/on/0"]
 
 
+@pytest.mark.parametrize(
+    ("expression", "warning"),
+    [
+        ("vm.spec.nics.all(n, n.network != 'dzm')", "there is no network 'dzm': did you mean"),
+        ("vm.spec.nics.all(n, n.network in ['lan', 'dmzz'])", "did you mean 'dmz'?"),
+        ("vm.spec.nics.all(n, 'lna' == n.network)", "there is no network 'lna'"),
+        ("vm.tenant != 'defualt'", "there is no tenant 'defualt': did you mean 'default'?"),
+        ("vm.tenant != 'default' || vm.spec.nics.all(n, n.network != 'dmz')", ""),
+        ("size(vm.spec.nics) > 0 && has(vm.labels.network) && vm.labels.network == 'x'", ""),
+    ],
+)
+async def test_rule_with_an_unknown_name_gets_a_warning(world, expression, warning):
+    event_rule = {"name": "x", "on": ["vm.crashed"], "condition": expression, "action": "snapshot"}
+    for answer in (
+        await rule(world, expression),
+        await world.call("POST admission-rules/actions/check", {"expression": expression}),
+        await world.call("POST event-rules", event_rule),
+    ):
+        assert [warning in text for text in answer["warnings"]] == [True] * bool(warning)
+
+
+async def test_rule_of_another_or_a_deleted_tenant_says_so(world):
+    await world.call("POST tenants", {"name": "red"})
+    await rule(world, of_tenant="red")
+
+    refusal = await world.call("GET violations?rule=owner", None, 404)
+    assert "applies only to tenant 'red'" in refusal["detail"]
+    await world.call("DELETE tenants/red")
+    (warning,) = (await world.call("GET admission-rules/owner"))["warnings"]
+    assert "its tenant has been deleted" in warning
+
+
 async def test_rules_are_limited_and_wait_for_the_upgrade(world):
     for number in range(32):
         await rule(world, name=f"rule-{number}")

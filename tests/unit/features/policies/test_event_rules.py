@@ -97,3 +97,20 @@ async def test_rule_that_saves_no_earlier_state_gets_a_warning(world: World) -> 
     patch = {"on": stored.on, "condition": "vm.protected"}
     (never,) = (await world.call("PATCH event-rules/r", patch))["warnings"]
     assert never.startswith("no snapshot can follow vm.delete_requested")
+
+
+@pytest.mark.parametrize(
+    ("condition", "nearest"),
+    [
+        ("event.data.rulle == 'x'", "rule"),
+        ("event.data['severty'] == 'critical'", "severity"),
+        ("'detial' in event.data", "detail"),
+        ("has(event.data.labels) && event.data.labels.nod == 'n1'", ""),
+    ],
+)
+async def test_misspelt_key_of_an_events_data_gets_a_warning(
+    world: World, condition: str, nearest: str
+) -> None:
+    new = {"name": "r", "on": ["alert.fired"], "condition": condition, "action": "cordon"}
+    warnings = (await world.call("POST event-rules", new))["warnings"]
+    assert [text.rpartition(" ")[2] for text in warnings] == [f"{nearest}?"] * bool(nearest)
