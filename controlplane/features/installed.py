@@ -17,8 +17,8 @@ from controlplane.reconcilers.node.lost_vms import StandbyStarts
 from controlplane.services.clouds import CloudVms
 from controlplane.services.identity.login_methods import ExternalLogins
 from controlplane.services.node.off_plans import StandbyPlans
+from controlplane.services.operation_starts import MemberStarts
 from controlplane.services.pricing import Pricing
-from controlplane.services.vm.upcoming import MemberStarts
 from shared.model import Record, Vm
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.clouds import Cloud

@@ -9,9 +9,9 @@ from msgspec import Struct
 from controlplane.commands.transaction import Command
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.services.context import Context, Principal
+from controlplane.services.operation_starts import start_notes
 from controlplane.services.schemas.price_views import CloudOffer
 from controlplane.services.schemas.requests import NewVm
-from controlplane.services.vm.upcoming import start_notes
 from controlplane.state import ClusterState
 from shared.derived.states import VmAction
 from shared.errors import FieldError

@@ -2,12 +2,18 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
+from msgspec import Struct
+
 from controlplane.commands.transaction import Command
 from controlplane.services.context import Context
 from controlplane.services.history.operations import any_operation
 from controlplane.services.schemas.views import OperationView, operation_view
 from controlplane.store.port import Room
+from shared.derived.states import VmAction
 from shared.errors import NotFound, StoreFull
+from shared.model import Vm
 
 
 def check_capacity(context: Context) -> None:
@@ -29,3 +35,16 @@ async def start_operation(context: Context, command: Command[str]) -> OperationV
             "again in a few seconds"
         )
     return operation_view(operation)
+
+
+class MemberStarts(Struct, frozen=True):
+    """The port to VM groups: ``notes`` warns if a member is deleted once it runs again."""
+
+    notes: Callable[[Context, Vm], tuple[str, ...]]
+
+
+def start_notes(context: Context, vm: Vm, action: str) -> tuple[str, ...]:
+    """Return the notes for an operation that makes a VM run."""
+    if vm.member is None or action not in (VmAction.START, VmAction.RESUME):
+        return ()
+    return context.ports[MemberStarts].notes(context, vm)

@@ -15,7 +15,7 @@ from controlplane.features.vm_groups.services.views import (
 )
 from controlplane.ports.registry import Ports
 from controlplane.services.extensions import Checks
-from controlplane.services.vm.upcoming import MemberStarts
+from controlplane.services.operation_starts import MemberStarts
 from shared.records.vm_groups import VmGroup
 
 

@@ -16,7 +16,7 @@ from controlplane.scheduler.moves import copied_disks, loss_blocker
 from controlplane.services.clouds import CloudVms, action_command, cloud_offers
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
-from controlplane.services.operation_starts import check_capacity
+from controlplane.services.operation_starts import check_capacity, start_notes
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.pricing import month_price
 from controlplane.services.revisions import cluster_revision
@@ -31,7 +31,6 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.spec.validation import check_new_vm, new_vm_faults
 from controlplane.services.spec.vm_changes import change_command, check_change
-from controlplane.services.vm.upcoming import start_notes
 from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
