@@ -100,7 +100,8 @@ def set_tenant(
         changes["placement_policy"] = None if placement_policy == NO_POLICY else placement_policy
     if budget is not None:
         changes["budget"] = None if budget == NO_BUDGET else budget
-    path, before, notes = path_of("tenants", name), None, list[str]()
+    path, notes = path_of("tenants", name), list[str]()
+    before: TenantView | None = None
     if cells is not None:
         changes["cells"] = wanted = cells.replace(",", " ").split()
         before = invocation.client.get_as(TenantView, path)

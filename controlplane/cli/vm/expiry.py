@@ -82,7 +82,7 @@ def warn_of_bare_numbers(invocation: Invocation, body: dict[str, Any]) -> None:
     bare = click.get_current_context().meta.get(_BARE, {})
     if not bare:
         return
-    expiry, times = body["expiry"], []
+    expiry, times = body["expiry"], list[str]()
     with suppress(OverflowError, TypeError, ValueError):  # The API refuses such values.
         end = invocation.terminal.now() + timedelta(seconds=expiry.get("for_s", 0))
         end = datetime.fromisoformat(expiry["until"]) if "until" in expiry else end

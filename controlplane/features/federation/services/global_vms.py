@@ -259,7 +259,7 @@ async def _cell_listed_with_name(context: Context, request: VmRequest, checked: 
     """Return a cell, besides the checked ones, in which the hub knows of a VM with that name."""
     index, name = context.ports[IndexSlot].index, request.order.name
     cells = {cell.cell_id: cell for cell in _joined(context.state) if cell.name not in checked}
-    ranges = []
+    ranges: list[Range] = []
     for cell_id, cell in cells.items():
         if cell.is_hub:
             if context.state.vm_id_by_name(request.tenant, name):

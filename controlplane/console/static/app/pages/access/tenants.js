@@ -163,7 +163,7 @@ function setLimits(tenant) {
 function remove(tenant) {
   ask({
     title: `Delete the tenant ${tenant.name}?`,
-    text: "The tenant must be empty: no VMs, images, volumes, networks or templates, and no other cells.",
+    text: "It must be in no other cell, and have no VMs, images, volumes, networks or templates.",
     verb: "Delete",
     run: () => send("DELETE", `/tenants/${segment(tenant.id)}`),
   });
