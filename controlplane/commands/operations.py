@@ -27,6 +27,7 @@ from shared.derived.vm_properties import (
     is_job,
     program_of,
     reverts_disks,
+    settings_hold,
     with_next_settings,
 )
 from shared.errors import DiskElsewhere, StateConflict, TpmStateMissing
@@ -467,6 +468,8 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
         return vm.status.fault or problem(
             "start_failed", "the VM stops right after starting: see its console (novacron vm logs)"
         )
+    if operation.kind in STARTS and vm.next_image is None and (why := settings_hold(vm)):
+        return problem(StateConflict.code, f"{vm.name!r} must not start: {why}")
     if operation.kind in STARTS and waits_for_people(vm):
         return vm.status.fault
     if operation.kind in DISK_CHANGES and vm.disks.change > operation.request_number:

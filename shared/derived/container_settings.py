@@ -36,10 +36,10 @@ def has_same_image(then: Vm, now: Vm) -> bool:
     return bool(before) and before == after
 
 
-def stays_stopped(vm: Vm, why: str) -> str:
+def stays_stopped(name: str, why: str) -> str:
     return (
         f"the VM stays stopped, because its image may be an earlier one, and {why}: check its "
-        f"settings (novacron vm set {vm.name}), then run novacron vm start {vm.name}"
+        f"settings (novacron vm set {name}), then run novacron vm start {name}"
     )
 
 
@@ -52,12 +52,14 @@ def settings_for_copy(copy: StandbyCopy, vm: Vm) -> tuple[ContainerSpec | None, 
     if now is None or vm.disks.rewound <= copy.change:
         return now, ""
     if then is None:
-        return now, stays_stopped(vm, "the copy has no record of its mounts and other settings")
+        return now, stays_stopped(
+            vm.name, "the copy has no record of its mounts and other settings"
+        )
     copied = {(disk.name, disk.volume) for disk in copy.disks}
     present = {disk.name for disk in vm.spec.disks if (disk.name, disk.volume) in copied}
     if any(mount.disk not in present for mount in then.mounts):
         differences = ", ".join(differing_settings(then, copy.seed, vm))
         why = f"a disk that it mounted is gone (changed settings: {differences or 'none'})"
-        return now, stays_stopped(vm, why)
-    why = "" if copy.seed == vm.seed else stays_stopped(vm, f"its {_ENVIRONMENT} has changed since")
-    return replace(then, env=now.env), why
+        return now, stays_stopped(vm.name, why)
+    why = stays_stopped(vm.name, f"its {_ENVIRONMENT} has changed since")
+    return replace(then, env=now.env), "" if copy.seed == vm.seed else why

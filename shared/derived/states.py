@@ -15,6 +15,7 @@ from shared.derived.vm_properties import (
     is_being_released,
     is_displaced,
     is_watched,
+    settings_hold,
     unknown_node,
 )
 from shared.errors import IllegalTransition, StateConflict, UnsupportedAtCloud
@@ -205,6 +206,8 @@ def check_action(action: VmAction, vm: Vm) -> None:
             f"finish, or cancel it (novacron op cancel {operation})"
         )
     if action is VmAction.START and (why := import_hold(vm)):
+        raise StateConflict(f"cannot start {vm.name!r}: {why}")
+    if action is VmAction.START and vm.next_image is None and (why := settings_hold(vm)):
         raise StateConflict(f"cannot start {vm.name!r}: {why}")
     phase = vm_phase(vm)
     if phase not in ACTION_PHASES[action]:

@@ -38,6 +38,8 @@ ON_ITS_NODE = "OnItsNode"
 CONNECTED = "Connected"
 # This one exists, and is False, while a guest's security groups on bridges are not enforced.
 FILTERED = "Filtered"
+# This one exists, and is False, while a container VM's settings may be those of another image.
+SETTINGS_KNOWN = "SettingsKnown"
 
 
 def attempt_generation(vm: Vm) -> int:
@@ -223,6 +225,12 @@ def import_hold(vm: Vm) -> str:
     return "" if vm.old_self is None else vm.old_self.why_held
 
 
+def settings_hold(vm: Vm) -> str:
+    """Return why a container VM must not boot from its present root disk; empty if it may."""
+    unknown = condition(vm, SETTINGS_KNOWN)
+    return "" if unknown is None else unknown.message
+
+
 def backup_tie(vm: Vm) -> str:
     """Return which backup, restore, clone or move holds a VM's disks; empty if none does."""
     claim = vm.status.backup
@@ -235,9 +243,9 @@ def backup_tie(vm: Vm) -> str:
 
 
 def migration_blocker(vm: Vm) -> str:
-    """Return why an adopted VM cannot leave its node while it runs; empty if it can."""
+    """Return why a VM cannot leave its node while it runs; empty if it can."""
     if vm.adoption is None:
-        return ""
+        return settings_hold(vm)  # At its next reboot, the guest would read the recorded settings.
     if is_being_released(vm):
         return "it is being released"
     if is_watched(vm):

@@ -29,7 +29,9 @@ from controlplane.cli.core.watching import show
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import Document, option_hint
 from controlplane.cli.vm.standby_copies import nodes_with_copies, state_words
+from sdk.views.operation import OperationView
 from sdk.views.standby import StandbySummary, StandbyView, StandbyVmView
+from sdk.views.vm import VmView
 from shared.text.standby_text import span
 
 Function = TypeVar("Function", bound=Callable[..., Any])
@@ -201,10 +203,16 @@ def start_vm(
         body = {} if copy is None else {"copy": copy}
         return _sent(lambda: invocation.client.post(path, body, DRY_RUN if dry_run else ()))
 
+    def outcome(operation: OperationView) -> str:
+        seen = invocation.client.get_as(VmView, path_of("vms", operation.target))
+        if seen.spec.power == "stopped":
+            return "now has the disks of its standby copy, but stays stopped"
+        return "started from its standby"
+
     if dry_run:
         show_dry_runs(invocation, form, (vm,), submit, "fix this on the node that has the copy")
     else:
-        change(invocation, (vm,), form, submit, "started from its standby", no_wait, timeout)
+        change(invocation, (vm,), form, submit, outcome, no_wait, timeout)
 
 
 def _body(options: Document) -> Document:

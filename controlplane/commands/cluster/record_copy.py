@@ -12,7 +12,13 @@ from controlplane.commands.network.nic_groups import group_named
 from controlplane.commands.reservations import tenant_name
 from controlplane.commands.restored import gaps_of
 from controlplane.state import ClusterState
-from shared.derived.vm_properties import group_names, images_of, is_watched, ports_of
+from shared.derived.vm_properties import (
+    SETTINGS_KNOWN,
+    group_names,
+    images_of,
+    is_watched,
+    ports_of,
+)
 from shared.model import AttemptState, Node, ObservedPower, Vm
 from shared.parts.restores import UnrecordedVm
 from shared.records.cloud_init import SealedSeed
@@ -109,7 +115,7 @@ def _without_observations(vm: Vm) -> Vm:
         observed_revision=0,
         answered_request=0,
         addresses=(),
-        conditions=(),
+        conditions=tuple(noted for noted in status.conditions if noted.type == SETTINGS_KNOWN),
         crashes=0,
         not_before=None,
         fault=None,

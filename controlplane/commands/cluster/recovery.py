@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.found_filters import keep_filters
 from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
 from controlplane.commands.cluster.found_nics import keep_added_nics
+from controlplane.commands.cluster.found_settings import with_copied_image, with_settings_of_guest
 from controlplane.commands.cluster.found_snapshots import with_copied_snapshots
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
@@ -34,7 +35,13 @@ from controlplane.commands.vm.migrations import with_log_on
 from controlplane.commands.vm.next_size import with_found_size
 from controlplane.commands.vm.released_since import watch_released
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import PLACED, attempt_generation, is_displaced, is_watched
+from shared.derived.vm_properties import (
+    PLACED,
+    attempt_generation,
+    is_displaced,
+    is_watched,
+    settings_hold,
+)
 from shared.errors import StateConflict
 from shared.journals.migration import EndState
 from shared.model import (
@@ -169,7 +176,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
 
     def _recover_stopped(self, transaction: Transaction, vm: Vm, place: Located) -> None:
         """Give a stopped VM the power that the backup wants, unless its guest shut itself down."""
-        power, caveat = vm.spec.power, ""
+        if self.copy is not None:
+            vm = with_copied_image(transaction, vm, self.copy, place.seen.node_name, self.by)
+        power, caveat = Power.STOPPED if settings_hold(vm) else vm.spec.power, ""
         if power is not Power.STOPPED and place.seen.sighting.power is ObservedPower.SHUT_OFF:
             power = Power.STOPPED
         elif power is not Power.STOPPED and not place.sure:
@@ -191,8 +200,10 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             power = Power.RUNNING
         elif power is Power.STOPPED:
             power = Power.PAUSED
-        vm = follow_guest(transaction, vm, place.seen.sighting.disks)
-        vm = with_found_size(vm, place.seen.sighting.size)
+        found = follow_guest(transaction, vm, place.seen.sighting.disks)
+        if place.seen.generation != attempt_generation(vm):  # Only a start changes the image.
+            found = with_settings_of_guest(transaction, vm, found, self.copy, self.by)
+        vm = with_found_size(found, place.seen.sighting.size)
         self._take(transaction, vm, place, AttemptState.RUNNING, power)
 
     def _take(

@@ -48,6 +48,7 @@ from shared.derived.vm_properties import (
     may_have_run,
     may_run_elsewhere,
     ovn_nics,
+    settings_hold,
 )
 from shared.errors import StateConflict
 from shared.model import (
@@ -120,6 +121,8 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         node = transaction.node(vm.status.node)
         vm = sized_for_start(transaction, vm, self.check, self.by)
         vm = with_next_image(transaction, vm, self.by)
+        if why := settings_hold(vm):
+            raise StateConflict(f"{vm.name!r} must not start: {why}")
         settle_model(transaction, self.by)
         generation = vm.status.generation + 1
         status = replace(

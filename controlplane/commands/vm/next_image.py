@@ -8,10 +8,11 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import without_condition
 from controlplane.commands.operations import delete_unused_seeds
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import check_changeable, discard_unused_files
-from shared.derived.vm_properties import next_file, with_next_settings
+from shared.derived.vm_properties import SETTINGS_KNOWN, next_file, with_next_settings
 from shared.errors import StateConflict
 from shared.model import DisksBefore, Vm
 from shared.parts.attachments import DiskFiles, DiskOrigin
@@ -59,4 +60,5 @@ def with_next_image(transaction: Transaction, vm: Vm, by: Author) -> Vm:
         disks=state,
         disks_before=DisksBefore(disks=disks, state=state, cdroms=vm.spec.cdroms),
         next_image=None,
+        status=without_condition(vm.status, SETTINGS_KNOWN),
     )

@@ -13,11 +13,17 @@ from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import DetachVolume
 from controlplane.commands.vm.found_disks import follow_guest
+from controlplane.commands.vm.found_image import (
+    has_other_image,
+    with_replaced_root,
+    with_unknown_settings,
+)
 from controlplane.commands.vm.moved_disks import with_missed_moves
+from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import AS_RECORDED, condition, disks_change
 from shared.errors import Conflict
 from shared.messages.protocol import VmReport
-from shared.model import Condition, Vm
+from shared.model import Condition, Power, Vm
 
 
 def with_differences(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
@@ -64,6 +70,11 @@ def with_reported_files(transaction: Transaction, vm: Vm, report: VmReport, by: 
     followed = follow_guest(transaction, vm, report.disk_files)
     if followed == vm:
         return vm
+    if has_other_image(vm, followed):
+        followed = with_unknown_settings(transaction, with_replaced_root(followed))
+        if report.power not in RUNNING_POWERS:
+            # The start that waits for these files has its permit already.
+            followed = replace(followed, spec=replace(followed.spec, power=Power.STOPPED))
     files = [names[-1] for names in report.disk_files]
     changed = [
         snapshot.name

@@ -215,8 +215,10 @@ class Recover:
     ) -> RecordCopy | None:
         """Return the newest record copy of a restored VM that may know more than its domain.
 
-        That is a NIC's first security group, a new NIC, a snapshot's deletion, or the TPM state of
-        a stopped VM that was moving. Raises NodeUnreachable, Overloaded.
+        That is a NIC's first security group, a new NIC, a snapshot's deletion, the settings of a
+        container's new image, or the TPM state of a stopped VM that was moving.
+
+        Raises NodeUnreachable, Overloaded.
         """
         cluster, vm = self._term.state.cluster(), self._term.state.find(Vm, vm_id)
         if cluster is None or vm is None or vm.deleting:

@@ -21,6 +21,7 @@ from shared.derived.vm_properties import (
     LOCATED,
     ON_ITS_NODE,
     PLACED,
+    SETTINGS_KNOWN,
     TPM_RUNNING,
     TPM_SAVED,
     UEFI_SAVED,
@@ -47,6 +48,7 @@ _CODES = {
     PLACED: FindingCode.VM_UNPLACED,
     LOCATED: FindingCode.VM_DATA_UNREACHABLE,
     RECOVERED: FindingCode.VM_UNPROVEN,
+    SETTINGS_KNOWN: FindingCode.VM_CHANGED_BY_RESTORE,
     ON_ITS_NODE: FindingCode.VM_DISPLACED,
     AS_RECORDED: FindingCode.VM_CHANGED_OUTSIDE,
     UEFI_SAVED: FindingCode.VM_UEFI_TOO_LARGE,
@@ -60,6 +62,7 @@ _REMEDIES = {
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
     RECOVERED: f"novacron vm show {NAME}; see docs/disaster-recovery.md",
+    SETTINGS_KNOWN: "until then it cannot start or migrate; see docs/containers.md",
     ON_ITS_NODE: f"migrate it back, or novacron vm locate {NAME} NODE; see docs/adoption.md",
     AS_RECORDED: "see docs/adoption.md",
     UEFI_SAVED: "delete unused UEFI variables in the guest; see docs/windows.md",
@@ -82,6 +85,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, AS_RECORDED, FindingVerdict.WARNING)
     if condition(vm, UEFI_SAVED) is not None:
         yield _of_condition(vm, UEFI_SAVED, FindingVerdict.WARNING)
+    if condition(vm, SETTINGS_KNOWN) is not None and not vm.deleting:
+        yield _of_condition(vm, SETTINGS_KNOWN, FindingVerdict.WARNING)
     if condition(vm, TPM_SAVED) is not None:
         yield _of_condition(vm, TPM_SAVED, FindingVerdict.WARNING)
     if condition(vm, TPM_RUNNING) is not None and not _is_stopped(vm):

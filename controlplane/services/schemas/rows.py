@@ -19,6 +19,7 @@ from shared.derived.vm_properties import (
     LOCATED,
     ON_ITS_NODE,
     PLACED,
+    SETTINGS_KNOWN,
     addresses_of,
     attempt_generation,
     is_watched,
@@ -33,7 +34,7 @@ from shared.text.names import Labels
 
 # While one of these is false, the VM is not as its user wants it. A domain that others have changed
 # (``AsRecorded``) runs all the same.
-_HOLDING = frozenset({PLACED, LOCATED, RECOVERED, ON_ITS_NODE})
+_HOLDING = frozenset({PLACED, LOCATED, RECOVERED, ON_ITS_NODE, SETTINGS_KNOWN})
 
 
 class VmRow(Struct, frozen=True, kw_only=True, gc=False):

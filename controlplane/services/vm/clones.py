@@ -44,6 +44,7 @@ from controlplane.services.spec.vm_copies import (
     without_deleted_references,
 )
 from shared.derived.unpinned_vms import is_stopped
+from shared.derived.vm_properties import settings_hold
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.records.cloud_init import SealedSeed
@@ -148,6 +149,8 @@ def _checked(context: Context, principal: Principal, reference: str, order: Clon
     snapshot_id = _snapshot_id(original, order, faults)
     node_id = _node_id(context, principal, order, faults)
     check_cloneable(original, snapshot_id)
+    if why := settings_hold(original):
+        raise StateConflict(f"cannot clone {original.name!r}: {why}")
     if original.spec.container and original.spec.disks[0] not in cloned_disks(
         original, snapshot_id
     ):

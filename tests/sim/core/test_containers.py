@@ -1,4 +1,4 @@
-"""Updates of container VMs among faults, migrations, snapshots, clones and standbys."""
+"""Updates of container VMs among faults, migrations, snapshots, clones, standbys and restores."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
+from controlplane.reconcilers.cluster import recovery
 from controlplane.seeds import values_in
 from controlplane.services.schemas.requests import NewSnapshot, VmOrder
 from controlplane.services.spec.vm_defaults import whole_vm
@@ -14,13 +15,16 @@ from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disks import revert_vm, take_snapshot
 from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm, delete_vm
 from shared.derived.states import VmAction
-from shared.derived.vm_properties import all_files, program_of
+from shared.derived.vm_properties import all_files, program_of, settings_hold
+from shared.errors import StateConflict, Unavailable
+from shared.model import Power
 from shared.parts.containers import ContainerPatch, Mount
 from shared.parts.spec_parts import DiskSource, NewDisk
 from shared.records.spec_patch import SpecParts
 from tests.sim.bench import ADMIN
 from tests.sim.components.images import add_container_image
 from tests.sim.components.node import SHARED_POOL
+from tests.sim.disaster import Disaster
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import run
 from tests.worlds.sim.node_loss import lose
@@ -182,5 +186,88 @@ def test_old_image_of_a_standby_copy_never_runs_with_the_new_settings(env):
         assert bool(bench.node.found().running) == (env == "a")
         if env != "a":
             await bench.succeeds(act(bench, VmAction.START))
+
+    run(story)
+
+
+NEW_MOUNTS = (Mount(disk="data", path="/new"),)
+
+
+async def restore_to_before_an_update(bench, *, runs, image="v2"):
+    """Restore a backup with v1 and its settings, while the node has another image."""
+    await begin(bench)
+    context, disaster = bench.cluster.context(), Disaster(bench)
+    await change_vm(context, ADMIN, "web-1", VmPatch(next_image=None))
+    await bench.succeeds(take_snapshot(context, ADMIN, "web-1", NewSnapshot(name="before")))
+    backup = await disaster.back_up()
+    if image != "v2":
+        await add_container_image(bench.cluster, image)
+    await update(bench, image)
+    await bench.succeeds(take_snapshot(context, ADMIN, "web-1", NewSnapshot(name="after")))
+    if not runs:
+        await bench.succeeds(act(bench, VmAction.STOP))
+    await asyncio.sleep(5)
+    await disaster.strike(backup)
+    await disaster.until_recovered()
+    await asyncio.sleep(60)
+
+
+async def update(bench, image):
+    moved = ContainerPatch(env={"A": "new"}, mounts=NEW_MOUNTS)
+    patch = VmPatch(next_image=image, spec=SpecPatch(container=moved))
+    await change_vm(bench.cluster.context(), ADMIN, "web-1", patch)
+    if bench.vm.spec.power is Power.RUNNING:
+        await bench.succeeds(act(bench, VmAction.STOP))
+    await bench.succeeds(act(bench, VmAction.START))
+    await bench.settled()
+
+
+def is_running_with_new_settings(bench):
+    seed = bench.node.state.seeds[bench.vm.domain_name]
+    return bool(bench.node.found().running) and b" /new\0" in seed and b"A=new\0" in seed
+
+
+@pytest.mark.parametrize("image", ["v2", "newer-than-the-backup"])
+@pytest.mark.parametrize("runs", [True, False])
+def test_image_keeps_its_settings_after_a_restore_of_the_control_plane(runs, image):
+    async def story(bench):
+        await restore_to_before_an_update(bench, runs=runs, image=image)
+        assert is_running_with_new_settings(bench)
+
+        if image == "v2":  # No other node can get an image without a record.
+            await bench.succeeds(bench.migrate())
+        for action in (VmAction.STOP, VmAction.START):
+            await bench.succeeds(act(bench, action))
+
+        assert is_running_with_new_settings(bench)
+
+    run(story)
+
+
+@pytest.mark.parametrize("runs", [True, False])
+def test_image_with_unknown_settings_starts_only_after_an_update(runs, monkeypatch):
+    def unreadable(*_):
+        raise Unavailable("the key is lost")
+
+    monkeypatch.setattr(recovery, "open_copy", unreadable)
+
+    async def story(bench):
+        await restore_to_before_an_update(bench, runs=runs)
+        assert bool(bench.node.found().running) == runs
+        if runs:
+            with pytest.raises(StateConflict, match="--image"):
+                await bench.migrate()
+            bench.node.lose_power()
+            bench.node.boot()
+            await asyncio.sleep(60)
+            assert not bench.node.found().running
+            await bench.succeeds(act(bench, VmAction.STOP))
+        with pytest.raises(StateConflict, match="vm set web-1 --image"):
+            await act(bench, VmAction.START)
+
+        await update(bench, "v2")
+
+        assert is_running_with_new_settings(bench)
+        assert not settings_hold(bench.vm)
 
     run(story)

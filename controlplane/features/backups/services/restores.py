@@ -64,6 +64,7 @@ from controlplane.services.spec.vm_copies import (
 from controlplane.services.vm.disks import check_capacity
 from controlplane.state import ClusterState
 from shared.derived.container_settings import differing_settings, has_same_image, stays_stopped
+from shared.derived.vm_properties import settings_hold
 from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
 from shared.messages.vault import ReadRecord, RecordRead
 from shared.model import Vm, VmSpec
@@ -88,6 +89,7 @@ _FIELDS: dict[RestoreInto, frozenset[str]] = {
     RestoreInto.VOLUME: frozenset({"name", "pool", "disk", "attach_to"}),
 }
 _COMMON_FIELDS = ("into", "allow_damaged")
+_SETTINGS_UNKNOWN = "that image's settings were unknown when the backup was made"
 _BY_POOL = "/spec/disks/"
 _OF_FILTER = re.compile(r"/spec/nics/[0-9]+(/groups.*|/unfiltered)")
 
@@ -224,6 +226,9 @@ def _as_vm(
     )
     notes = new_vm_notes(new.spec, has_state=found.tpm is not None)
     notes += traffic_notes(state, found.series.tenant, new.labels)
+    if settings_hold(found.archived):
+        order = replace(order, start=False, at_once=False)
+        notes += (stays_stopped(new.name, _SETTINGS_UNKNOWN),)
     return RestoreAsVm(
         source=found.source,
         vm=vm,
@@ -363,11 +368,14 @@ async def _restore_in_place(context: Context, found: _Found, order: RestoreOrder
     boots = vm.spec.disks[0].name in names
     notes = check_same_firmware(vm, found.archived, has_state=bool(found.tpm)) if boots else ()
     container = found.archived.spec.container
-    if container and (changed := differing_settings(container, found.archived.seed, vm)):
+    if boots and settings_hold(found.archived):
+        order = replace(order, start=False, at_once=False)
+        notes += (stays_stopped(vm.name, _SETTINGS_UNKNOWN),)
+    elif container and (changed := differing_settings(container, found.archived.seed, vm)):
         why = f"these settings differ from the backup's: {', '.join(changed)}"
         if boots and not has_same_image(found.archived, vm):
             order = replace(order, start=False, at_once=False)
-            notes += (stays_stopped(vm, why),)
+            notes += (stays_stopped(vm.name, why),)
         else:
             notes += (f"the VM keeps its present settings, but {why}",)
     needed: dict[str, int] = {}

@@ -25,6 +25,7 @@ from controlplane.features.standbys.commands.series import RecordCopy
 from controlplane.features.standbys.sagas.jobs import ask_standby_node
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
+from shared.derived.vm_properties import settings_hold
 from shared.errors import (
     HypervisorError,
     LeadershipLost,
@@ -213,7 +214,7 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy
         sent_bytes=received.bytes_total,
         took_s=round((term.clock.now() - began_at).total_seconds(), 3),
     )
-    container = vm.spec.container
+    container = None if settings_hold(vm) else vm.spec.container
     is_recorded = container is not None and has_level(term.state, REVIEW_LEVEL)
     if is_recorded and len(pack(container)) <= SETTINGS_IN_COPY_BYTES_MAX:
         copy = replace(copy, container=container, seed=vm.seed)

@@ -16,7 +16,16 @@ from shared.model import ObservedPower
 from shared.parts.node_power import NodeLoss
 from shared.text.standby_text import stamp
 from tests.worlds.api.world import SYSTEM, World
-from tests.worlds.cli.fake_api import Cli, FakeApi, FakeTerminal, Reply, Request, problem
+from tests.worlds.cli.fake_api import (
+    Cli,
+    FakeApi,
+    FakeTerminal,
+    Reply,
+    Request,
+    a_vm,
+    an_operation,
+    problem,
+)
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.features.api_standbys import GOLD, world_with
 from tests.worlds.features.standby_copies import add_standby, keep_copies, salvage, silence
@@ -145,6 +154,17 @@ def test_losses_are_told_before_a_node_is_confirmed_off(cli: Cli, world: World) 
     assert cli.run("standby", "start", "web-2", "--copy", stamp(earlier.at), "--dry-run") == 0
     assert "(33m 20s) would be missing" in cli.stdout
     assert cli.run("standby", "start", "web-2", "--no-wait") == 0
+
+
+@pytest.mark.parametrize(("power", "words"), [("running", "started"), ("stopped", "stays stopped")])
+def test_start_says_whether_the_vm_stays_stopped(cli: Cli, api: FakeApi, power, words) -> None:
+    vm = a_vm()
+    vm["spec"]["power"] = power
+    api.on("GET", f"vms/{vm['id']}", vm)
+    done = an_operation("succeeded", target=vm["id"])
+    api.on("POST", "vms/web-1/actions/start-from-standby", done)
+    assert cli.run("standby", "start", "web-1") == 0
+    assert words in cli.stdout
 
 
 def test_node_is_confirmed_off_at_a_replica_that_has_no_plans(cli: Cli, api: FakeApi) -> None:

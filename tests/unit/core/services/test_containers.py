@@ -9,8 +9,9 @@ from agent.containers.programs import with_end
 from controlplane.commands.vm.attempts import BindVm, PermitStart
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.seeds import values_in
+from shared.derived.vm_properties import SETTINGS_KNOWN
 from shared.messages.protocol import VmReport
-from shared.model import ObservedPower
+from shared.model import Condition, ObservedPower
 from shared.parts.containers import INITRD, KERNEL, ContainerImage, Mount, ProgramStatus
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
@@ -137,6 +138,25 @@ async def test_restore_in_place_starts_no_old_image_with_new_settings(
 
     assert (restore["details"]["power_on"], restore["details"]["follows"]) == (starts, starts)
     assert ("mounts (then data:/old)" in " ".join(restore["notes"])) == (path == "/old")
+
+
+@pytest.mark.parametrize("order", [{"name": "copy"}, {"into": "same-vm"}])
+async def test_backup_of_an_image_with_unknown_settings_is_restored_stopped(shop, order):
+    await shop.create()
+    shop.report(ObservedPower.RUNNING, started=True)
+    await shop.call("POST vms/shop/actions/stop")
+    shop.report(ObservedPower.STOPPED)
+    vm = shop.vm()
+    unknown = Condition(type=SETTINGS_KNOWN, status=False, message="unknown", since=vm.created_at)
+    then = replace(vm, status=replace(vm.status, conditions=(unknown,)))
+    series = archive(shop.vaults, then, shop.ids.new("backup"), {})
+    for record in (VAULT, TARGET, series):
+        shop.state.put(record, shop.state.revision)
+
+    restore = await shop.call(f"POST backups/{series.backups[0].id}/actions/restore", order)
+
+    assert not restore["details"]["power_on"]
+    assert "settings were unknown" in " ".join(restore["notes"])
 
 
 async def test_creation_warns_about_each_volume_without_a_mount(shop):
