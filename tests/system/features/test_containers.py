@@ -6,6 +6,8 @@ import contextlib
 import http.client
 import tarfile
 import threading
+import time
+from email.utils import parsedate_to_datetime
 
 import pytest
 
@@ -88,6 +90,15 @@ def page(address=ADDRESS):
         return connection.getresponse().read().decode().strip()
 
 
+def has_the_time():
+    """Return whether the web server's clock is right; its header has whole seconds."""
+    asked_s = time.time()
+    with contextlib.closing(http.client.HTTPConnection(ADDRESS, timeout=20)) as connection:
+        connection.request("GET", "/")
+        guest_s = parsedate_to_datetime(connection.getresponse().headers["Date"]).timestamp()
+    return asked_s - 2 < guest_s < time.time() + 1
+
+
 def pages_during(work):
     answers, done = [], threading.Event()
 
@@ -115,6 +126,10 @@ def test_web_server_is_migrated_updated_rolled_back_and_restored_with_its_data(c
     assert page() == "v1 t1 old v1 1"
     migrate = lambda: succeeded(cell.send("vms", "shop", "actions", "migrate"))  # noqa: E731
     assert pages_during(migrate) == {"v1 t1 old v1 1"}
+    succeeded(cell.send("vms", "shop", "actions", "pause"))
+    time.sleep(5)  # What the guest's clock misses.
+    succeeded(cell.send("vms", "shop", "actions", "resume"))
+    wait_until(has_the_time, "the guest's clock to catch up", limit_s=90)
     cell.back_up("shop")
     cell.novacron("vm", "snapshot", "take", "shop", "before")
 
