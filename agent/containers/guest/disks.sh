@@ -98,3 +98,21 @@ mount_data() {
         mounted="$name $mounted"
     done 3</settings/mount
 }
+
+# Returns the space of deleted files to the pool. After its first trim, ext4 skips the block groups
+# in which nothing was freed. Extents below a cluster of qcow2 would free nothing.
+keep_trimmed() {
+    # A file system cannot be unmounted during its trim.
+    trap 'kill -KILL $!; wait; exit' TERM
+    sleep 60 &
+    while :; do
+        wait
+        for path in $mounted; do
+            fstrim -m 65536 "/mounts/$path" &
+            wait
+        done
+        fstrim -m 65536 /scratch &
+        wait
+        sleep 300 &
+    done
+}

@@ -175,6 +175,30 @@ def test_program_that_cannot_run_fails_the_creation(cell, container, message):
 
 
 @pytest.mark.long
+def test_space_of_deleted_files_returns_to_the_pool(cell):
+    script = """
+        for file in /data/big /tmp/big; do dd if=/dev/zero of=$file bs=1M count=16; sync; done
+        rm /data/big /tmp/big; sync; echo deleted; exec sleep 1000
+    """
+    data, mounts = {"name": "data", "size_gib": 1}, [{"disk": "data", "path": "/data"}]
+    vm_id = succeeded(
+        cell.run("thin", "web", [data], mounts=mounts, args=["sh", "-c", script], user="root")
+    ).target
+    wait_until(
+        lambda: "deleted" in cell.novacron("vm", "logs", "thin"), "the deletion", limit_s=300
+    )
+    pools = [node.inside(POOLS["default"]) for node in cell.lab.nodes]
+    files = [file for pool in pools for file in pool.glob(f"{vm_id}-*.qcow2")]
+    assert len(files) == 2
+
+    def is_trimmed():
+        return all(file.stat().st_blocks * 512 < 8 << 20 for file in files)
+
+    wait_until(is_trimmed, "the trim", limit_s=500)
+    cell.remove("thin")
+
+
+@pytest.mark.long
 def test_program_that_takes_all_memory_is_reported(cell):
     cell.run("greedy", "web", args=["sh", "-c", "exec tail /dev/zero"])
     wait_until(lambda: cell.api.vm("greedy").status.program.end, "the end", limit_s=90)
