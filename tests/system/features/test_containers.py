@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import http.client
+import socket
 import tarfile
 import threading
 import time
@@ -90,6 +91,17 @@ def page(address=ADDRESS):
         return connection.getresponse().read().decode().strip()
 
 
+def first_page():
+    """A program counts as started after three seconds, which an emulated one may need to listen."""
+
+    def listens():
+        with socket.socket() as probe:
+            return probe.connect_ex((ADDRESS, 80)) == 0
+
+    wait_until(listens, "the web server", limit_s=90)
+    return page()
+
+
 def has_the_time():
     """Return whether the web server's clock is right; its header has whole seconds."""
     asked_s = time.time()
@@ -123,7 +135,7 @@ def test_web_server_is_migrated_updated_rolled_back_and_restored_with_its_data(c
     data, mounts = {"name": "data", "size_gib": 1}, [{"disk": "data", "path": "/data"}]
     nics = [{"network": "office"}]
     succeeded(cell.run("shop", "web", [data], nics, mounts=mounts, env={"TOKEN": "t1"}))
-    assert page() == "v1 t1 old v1 1"
+    assert first_page() == "v1 t1 old v1 1"
     migrate = lambda: succeeded(cell.send("vms", "shop", "actions", "migrate"))  # noqa: E731
     assert pages_during(migrate) == {"v1 t1 old v1 1"}
     succeeded(cell.send("vms", "shop", "actions", "pause"))
@@ -134,17 +146,17 @@ def test_web_server_is_migrated_updated_rolled_back_and_restored_with_its_data(c
     cell.novacron("vm", "snapshot", "take", "shop", "before")
 
     cell.update(next_image="web-2", spec={"container": {"env": {"TOKEN": "t2"}}})
-    assert page() == "v2 t2 - v1 2"
+    assert first_page() == "v2 t2 - v1 2"
     assert pages_during(migrate) == {"v2 t2 - v1 2"}
     second = cell.back_up("shop")
     cell.update(next_image="web")
-    assert page() == "v1 t2 old v1 3"
+    assert first_page() == "v1 t2 old v1 3"
 
     cell.remove("shop")
     cell.restore(second, name="shop", keep_addresses=True)
     wait_until(lambda: cell.api.vm("shop").status.program, "the restored program", limit_s=90)
     assert cell.api.vm("shop").status.program.started, cell.novacron("vm", "logs", "shop")
-    assert page() == "v2 t2 - v1 3"
+    assert first_page() == "v2 t2 - v1 3"
     cell.remove("shop")
     assert not [f for node in cell.lab.nodes for f in node.inside(POOLS["default"]).glob("vm-*")]
 
