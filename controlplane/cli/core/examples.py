@@ -10,7 +10,7 @@ EXAMPLES = {
             "web-1 --image debian-13 --vcpus 2 --memory 2GiB --nic prod --ssh-key ops"
         ),
         "Run a container image, with a disk for its data": (
-            "shop --image web --vcpus 1 --memory 256MiB --disk data=5GiB --mount data:/srv"
+            "shop --image web --memory 256MiB --disk data=5GiB --mount data:/srv"
         ),
         "Install from an ISO image onto an empty disk": (
             "db-1 --cdrom netinst --vcpus 4 --memory 8GiB --disk root=40GiB --nic prod"

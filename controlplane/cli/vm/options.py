@@ -207,7 +207,7 @@ _OPTIONS = (
         "drivers, a disk of at least 64 GiB, and a NIC if there is only one network.",
     ),
     click.option("--flavor", help="Flavor (predefined size); --vcpus and --memory override it."),
-    click.option("--vcpus", type=int, help="Number of virtual CPUs."),
+    click.option("--vcpus", type=int, help="Number of virtual CPUs; a container image gets 1."),
     click.option(
         "--sockets",
         type=int,

@@ -108,6 +108,9 @@ def whole_vm(state: ClusterState, tenant: str, order: VmOrder) -> ResolvedVm:
         cloud=order.cloud,
         env=given_env(own),
     )
+    if new.spec.container is not None:
+        # It keeps what stood in for the missing count: one vCPU, or one for each socket.
+        missing = [fault for fault in missing if fault.pointer != "/spec/vcpus"]
     unknown: list[FieldError] = []
     if order.template is not None and template is None:
         unknown.append(_unknown("template", order.template))

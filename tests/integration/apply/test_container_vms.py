@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 import shutil
+from pathlib import Path
 
 import pytest
 
@@ -14,6 +17,7 @@ from tests.worlds.integration.declared import Team
 
 pytestmark = pytest.mark.skipif(not shutil.which("sqfstar"), reason="needs squashfs-tools")
 
+MANUAL = Path(__file__).parents[3] / "docs" / "containers.md"
 SIZE = ("--vcpus", 1, "--memory", 128)
 FILE = """
 template:
@@ -83,6 +87,21 @@ def test_restart_applies_the_new_image(team):
     assert (vm["spec"]["power"], vm["next_image"]) == ("running", None)
     assert vm["status"]["phase"] == "Running"
     assert vm["spec"]["disks"][0]["source"]["image"] == "web-2"
+
+
+def test_vm_commands_of_the_manual_succeed(team, monkeypatch):
+    blocks = re.findall(r"```sh\n(.*?)```", MANUAL.read_text(), re.DOTALL)
+    lines = "".join(blocks).replace("\\\n", "").splitlines()
+    commands = [shlex.split(line, comments=True)[1:] for line in lines if " vm " in line]
+    monkeypatch.chdir(team.directory)
+    (team.directory / "shop.env").write_text("A=1\n")
+    team.run("network", "create", "lan", "--bridge", "br0")
+
+    assert commands[0][:2] == ["vm", "create"]
+    for command in commands:
+        team.run(*command)
+
+    assert team.get("/vms/shop")["spec"]["vcpus"] == 1
 
 
 def test_cli_reports_all_bad_variables_without_their_text(team):

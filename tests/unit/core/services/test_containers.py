@@ -159,6 +159,13 @@ async def test_backup_of_an_image_with_unknown_settings_is_restored_stopped(shop
     assert "settings were unknown" in " ".join(restore["notes"])
 
 
+@pytest.mark.parametrize(("given", "vcpus"), [({}, 1), ({"vcpus": 2}, 2), ({"sockets": 2}, 2)])
+async def test_container_vm_has_one_vcpu_by_default(shop, given, vcpus):
+    body = {"memory_mib": 256, "disks": spec()["disks"], **given}
+    await shop.call("POST vms", {"name": "shop", "spec": body})
+    assert shop.vm().spec.vcpus == vcpus
+
+
 async def test_creation_warns_about_each_volume_without_a_mount(shop):
     (warning,) = (await shop.create(mounts=[MOUNT]))["notes"]
     assert "keeps data in /cache" in warning
