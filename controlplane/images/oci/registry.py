@@ -34,6 +34,9 @@ _ACCEPT = (
     "application/vnd.docker.distribution.manifest.v2+json"
 )
 _PARAMETER = re.compile(r'(\w+)=(?:"([^"]*)"|([^,\s]*))')
+_REPOSITORY = re.compile(r"/v2/([^?]+)/(?:manifests|blobs)/")
+# Hosts that may ask for a token during one request: the registry, and one that it redirects to.
+_CHALLENGES_MAX = 2
 _DENIED = (HTTPStatus.UNAUTHORIZED, HTTPStatus.FORBIDDEN)
 # Broken connections in a row, during one layer, that brought no data.
 _RETRIES_MAX = 3
@@ -127,32 +130,60 @@ class Registry:
         url = self._parse(
             f"https://{self._reference.registry}/v2/{self._reference.repository}/{path}"
         )
-        for is_repeated in (False, True):
-            source = self._source_of(replace(url, secret=self._authorization))
-            async with source.request(headers or {}) as (answering, response):
-                # Where a redirect has led, nobody may ask for the login.
+        target, challengers = replace(url, secret=self._authorization), set[str]()
+        while True:
+            async with self._source_of(target).request(headers or {}) as (answering, response):
+                is_redirected = answering.origin != url.origin
                 is_challenge = response.status == HTTPStatus.UNAUTHORIZED
-                if is_repeated or not is_challenge or answering.origin != url.origin:
+                is_last = answering.origin in challengers or len(challengers) == _CHALLENGES_MAX
+                if not is_challenge or is_last:
+                    if is_redirected:
+                        self._check_redirected(response, answering)
                     self._check(response, path)
                     yield response
                     return
                 challenge = response.headers.get("www-authenticate", "")
-            self._authorization = await self._authorize(challenge)
+            challengers.add(answering.origin)
+            secret = await self._authorize(challenge, answering, is_redirected=is_redirected)
+            target = replace(answering, secret=secret)
+            if not is_redirected:
+                self._authorization = secret
 
-    async def _authorize(self, challenge: str) -> str:
+    async def _authorize(self, challenge: str, refused: SourceUrl, *, is_redirected: bool) -> str:
+        """Return the value of ``Authorization`` with which to repeat a refused request."""
+        # Where a redirect has led, nobody may ask for the login.
+        basic = "" if is_redirected else self._basic
         if not challenge.lower().startswith("bearer "):
-            return self._basic
+            return basic
+        named = _REPOSITORY.match(refused.target)
+        repository = self._reference.repository if named is None else named[1]
         asked = {key.lower(): a or b for key, a, b in _PARAMETER.findall(challenge)}
         query = {"service": asked["service"]} if "service" in asked else {}
-        query["scope"] = asked.get("scope") or f"repository:{self._reference.repository}:pull"
+        query["scope"] = asked.get("scope") or f"repository:{repository}:pull"
         realm = asked.get("realm", "")
         url = self._parse(f"{realm}{'&' if '?' in realm else '?'}{urlencode(query)}")
-        if self._basic and url.scheme != "https":
+        if basic and url.scheme != "https":
             raise SourceFailed("the registry asks for the password over plain HTTP")
-        async with self._source_of(replace(url, secret=self._basic)).request({}) as (_, response):
+        async with self._source_of(replace(url, secret=basic)).request({}) as (_, response):
+            if is_redirected:
+                self._check_redirected(response, refused)
             self._check(response, "")
             token = manifests.parse(await _document(response), _Token, "access token")
         return f"Bearer {token.token or token.access_token}"
+
+    def _check_redirected(self, response: HttpResponse, there: SourceUrl) -> None:
+        redirects = f"{self._reference.registry} redirects to {there.origin}"
+        if response.status in _DENIED:
+            raise SourceFailed(
+                f"{redirects}, which refuses anonymous access. A login is never sent there: check "
+                "the repository's name, or import from that host with --user and --password-file"
+            )
+        is_page = response.headers.get("content-type", "").startswith("text/html")
+        if is_page and response.status == HTTPStatus.NOT_FOUND:
+            raise SourceFailed(
+                f"{redirects}, which is a web site and no registry: name the host that serves the "
+                "registry's API"
+            )
 
     def _check(self, response: HttpResponse, path: str) -> None:
         status, (registry, repository, version) = response.status, self._reference

@@ -32,11 +32,19 @@ class Hub:
         self.realm = f"http://127.0.0.1:{port}/token"
         self.platforms = ["unknown/unknown", "linux/arm64", "linux/amd64"]
         self.heard, self.uses, self.status, self.breaks = [], 0, 0, 0
+        # The path at the other origin to which the registry redirects all requests.
+        self.moved_to, self.asked_for = "", set()
 
     def answer(self, path, headers):
         self.heard.append((path.split("/")[1].partition("?")[0], headers.get("authorization", "")))
         name = path.rpartition("/")[2]
+        if path.startswith("/v2/") and self.moved_to and headers["host"].endswith(f":{self.port}"):
+            moved = path.replace("/v2/shop/", self.moved_to)
+            return 307, {"Location": f"http://127.0.0.1:{self.storage_port}{moved}"}, b""
+        if path.startswith("/site"):
+            return 404, {"Content-Type": "text/html; charset=utf-8"}, b"<html>"
         if path.startswith("/token"):
+            self.asked_for.add(path.partition("scope=")[2])
             self.uses = 2
             return 200, {}, b'{"access_token": "t"}'
         if path.startswith("/storage"):
@@ -105,6 +113,34 @@ async def test_login_goes_only_to_the_token_server_and_tokens_are_renewed(hub):
     assert await hub.pull(user="ada", password="pw") == hub.layout.files[hub.layer]
     assert set(hub.heard) == {("v2", ""), ("token", BASIC), ("v2", "Bearer t"), ("storage", "")}
     assert hub.heard.count(("token", BASIC)) == 2
+
+
+@pytest.mark.parametrize("login", [{}, {"user": "ada", "password": "pw"}])
+async def test_registry_behind_a_redirect_gets_an_anonymous_token(hub, login):
+    hub.moved_to = "/v2/mirror/"
+    assert await hub.pull(**login) == hub.layout.files[hub.layer]
+    assert {secret for _, secret in hub.heard} == {"", "Bearer t"}
+    assert hub.asked_for == {"repository%3Amirror%2Fweb%3Apull"}
+
+
+async def test_token_server_behind_a_redirect_is_checked_too(hub):
+    hub.moved_to, hub.realm = "/v2/mirror/", f"http://127.0.0.2:{hub.port}/token"
+    with pytest.raises(SourceRefused, match="no public address"):
+        await hub.pull()
+
+
+@pytest.mark.parametrize(
+    ("moved_to", "status", "message"),
+    [
+        ("/site/", 0, "which is a web site and no registry"),
+        ("/v2/mirror/", 404, "has no tag '1' of shop/web"),
+        ("/v2/mirror/", 403, "A login is never sent there"),
+    ],
+)
+async def test_refusal_behind_a_redirect_names_its_cause(hub, moved_to, status, message):
+    hub.moved_to, hub.status = moved_to, status
+    with pytest.raises(SourceFailed, match=message):
+        await hub.pull(user="ada", password="pw")
 
 
 async def test_broken_layer_is_continued_although_the_range_is_ignored(hub):
