@@ -29,7 +29,8 @@ def parse_reference(text: str) -> Reference:
     if found is None or ".." in found["repository"]:
         raise SourceRefused(
             "an image in a registry is named oci://HOST/REPOSITORY:TAG or oci://HOST/REPOSITORY@"
-            "sha256:DIGEST, with a repository in lower case; give a login separately (--user)"
+            "sha256:DIGEST, such as oci://REGISTRY/library/nginx:latest, with a repository in "
+            "lower case; give a login separately (--user)"
         )
     version = found["digest"] or found["tag"] or "latest"
     return Reference(found["registry"].lower(), found["repository"], version)

@@ -327,7 +327,13 @@ class ImageSource(Struct, frozen=True, kw_only=True):
     """
 
     url: Annotated[
-        str, Meta(max_length=2048, pattern=r"^([Hh][Tt][Tt][Pp][Ss]?|oci)://[\x21-\x7e]+$")
+        str,
+        Meta(
+            max_length=2048,
+            pattern=r"^([Hh][Tt][Tt][Pp][Ss]?|oci)://[\x21-\x7e]+$",
+            description="a URL without spaces: https://HOST/FILE for a disk image, or for a "
+            "container image one like oci://REGISTRY/library/nginx:latest",
+        ),
     ]
     sha256: Sha256 | None = None
     user: Annotated[str, Meta(max_length=256, pattern=r"^[^:\x00-\x1f]+$")] | None = None

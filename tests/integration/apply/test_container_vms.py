@@ -116,6 +116,14 @@ def test_cli_reports_all_bad_variables_without_their_text(team):
     assert "oci://" in team.run("image", "import", "debian-13", "--user", "ada", status=2)
 
 
+@pytest.mark.parametrize("name", ["nginx:latest", "oci://nginx:latest"])
+def test_short_name_of_an_image_is_refused_with_an_example(team, name):
+    said = team.run("image", "import", "nginx", name, status=tuple(range(1, 10)))
+
+    assert "oci://REGISTRY/library/nginx:latest" in said
+    assert "[Hh]" not in said
+
+
 def test_apply_settles_hides_values_and_updates_in_place(team):
     team.write(FILE)
     team.environ["TOKEN"] = "hush-3"
