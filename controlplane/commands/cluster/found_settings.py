@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.operations import delete_unused_seeds
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.found_image import (
+from controlplane.commands.vm.found_disks import (
     has_other_image,
     root_files,
     with_replaced_root,

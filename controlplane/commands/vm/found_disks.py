@@ -1,6 +1,8 @@
 """Updates a restored VM's disks from the files that its running guest uses.
 
 The backup does not contain the snapshots and volumes created after it; the guest writes to them.
+A container VM may have a later image, which must never run with the backup's settings:
+``commands/cluster/found_settings.py`` finds the right ones.
 """
 
 from __future__ import annotations
@@ -9,10 +11,12 @@ from itertools import pairwise
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk, without_files
 from shared.derived.vm_properties import (
+    SETTINGS_KNOWN,
     all_files,
     attempt_generation,
     change_of_file,
@@ -23,7 +27,7 @@ from shared.derived.vm_properties import (
     is_inherited,
     switches_pool,
 )
-from shared.model import DiskSpec, Vm
+from shared.model import Condition, DiskSpec, Vm
 from shared.parts.attachments import DiskFiles, VmSnapshot
 from shared.parts.restores import NUMBERS_PER_S
 from shared.records.volumes import Volume
@@ -53,6 +57,56 @@ def without_past_discards(vm: Vm, generation: int) -> Vm:
     if generation <= attempt_generation(vm) or vm.disks.lazy or vm.disks.move is not None:
         return vm
     return replace(vm, disks=replace(vm.disks, discarded=()))
+
+
+def root_files(vm: Vm) -> tuple[str, ...]:
+    return files_of(vm.id, vm.spec, vm.disks)[0].files
+
+
+def has_other_image(recorded: Vm, found: Vm) -> bool:
+    """Return whether a container VM's root disk was replaced, rather than extended or merged."""
+    return recorded.spec.container is not None and root_files(found)[0] not in root_files(recorded)
+
+
+def with_replaced_root(vm: Vm) -> Vm:
+    """Return a VM whose snapshots and standby copies are known to have an earlier image."""
+    root, lowest = vm.spec.disks[0], root_files(vm)[0]
+    snapshots = (
+        replace(
+            snapshot,
+            files=tuple(c for c in snapshot.files if c.disk != root.name or c.files[0] == lowest),
+        )
+        for snapshot in vm.disks.snapshots
+    )
+    state = replace(
+        vm.disks,
+        snapshots=tuple(snapshot for snapshot in snapshots if snapshot.files),
+        rewound=vm.disks.change,
+        misleading=None,
+    )
+    return replace(vm, disks=state)
+
+
+def with_unknown_settings(
+    transaction: Transaction, vm: Vm, why: str = "its settings are still the backup's"
+) -> Vm:
+    """Return a VM that starts only with a next image, which its user has to name."""
+    message = (
+        f"it may have another image than in the restored backup, and {why}: check its mounts and "
+        f"other settings, and set them with the image (novacron vm set {vm.name} --image IMAGE)"
+    )
+    unknown = Condition(
+        type=SETTINGS_KNOWN,
+        status=False,
+        reason="settings_unknown",
+        message=message,
+        since=transaction.now,
+    )
+    # Without a source, every image counts as another one.
+    disks = (replace(vm.spec.disks[0], source=None), *vm.spec.disks[1:])
+    return replace(
+        vm, spec=replace(vm.spec, disks=disks), status=with_condition(vm.status, unknown)
+    )
 
 
 def _with_past_merges(transaction: Transaction, vm: Vm, found: Found) -> Vm:

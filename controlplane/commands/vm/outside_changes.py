@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import DetachVolume
-from controlplane.commands.vm.found_disks import follow_guest
-from controlplane.commands.vm.found_image import (
+from controlplane.commands.vm.found_disks import (
+    follow_guest,
     has_other_image,
     with_replaced_root,
     with_unknown_settings,
