@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import contextlib
 import logging
+import secrets
 import shlex
 import socket
 import subprocess
@@ -134,6 +135,7 @@ class Engines:
         self._settings: EngineSettings = {
             "home": str(home),
             "holder": holder,
+            "run": secrets.token_hex(16),
             "ssh": "ssh" if ssh_dir is None else _ssh_command(ssh_dir),
             "key": "" if ssh_dir is None else f"{self._key}.pub",
         }

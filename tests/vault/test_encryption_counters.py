@@ -27,6 +27,8 @@ ENTRY, OBJECT = struct.Struct("<4xIB"), struct.Struct(">74xQ")
 MAGIC_BYTES, PUT = 8, 0
 # 16 TiB in AES blocks.
 DISTANCE_MIN = 2**40
+# Of a move within one run of a vault, with what borg reserves.
+SHORT_MOVE_MAX = 2**41
 
 
 def counters(target: Path) -> set[int]:
@@ -68,4 +70,26 @@ def test_adopted_copies_and_their_original_use_different_counters(
 
     assert sum(map(len, (first, *used))) == len(first.union(*used))
     assert min(map(min, used)) > max(later) + DISTANCE_MIN
-    assert max(first) < min(later) < max(first) + DISTANCE_MIN, "the counter moves only once"
+    assert max(first) < min(later) < max(first) + SHORT_MOVE_MAX, "long moves use up the counters"
+
+
+def test_clone_of_a_vaults_machine_and_its_original_use_different_counters(
+    certificates: Certificates, tmp_path: Path
+) -> None:
+    """Both have the same files at the same paths, so the clone adopts nothing."""
+    target = tmp_path / "original"
+    with running_vault(tmp_path, certificates) as vault:
+        vault.call(MakeTarget(target="target-7", url=str(target)), TargetMade)
+        highest, used = max(write(vault, "target-7", target, "a")), []
+    copies = {
+        path: shutil.copytree(path, path.with_suffix(".copy")) for path in (target, vault.state_dir)
+    }
+    for _ in ("original", "clone"):
+        for path, copy in copies.items():
+            shutil.rmtree(path)
+            shutil.copytree(copy, path)
+        with running_vault(tmp_path, certificates) as vault:
+            used.append(write(vault, "target-7", target, "b"))
+
+    assert used[0].isdisjoint(used[1])
+    assert all(highest + SHORT_MOVE_MAX < min(own) < highest + 2**53 for own in used)

@@ -1,8 +1,10 @@
-"""Gives each vault its own range of a repository's AES-CTR counter.
+"""Gives each writer its own range of a repository's AES-CTR counter.
 
 A copy of a repository has the key and the counter of its original. If both went on from there, they
 would encrypt different data with the same keystream, and whoever has both would learn the XOR of
-that data. So a vault moves the counter to a random, higher value before its first write.
+that data. A clone of the vault's machine cannot tell that it is one, so every writer first moves
+the counter to a random, higher value. The counter has only 64 bits: the rarer the occasion, the
+longer the move.
 """
 
 from __future__ import annotations
@@ -13,15 +15,20 @@ from typing import Any
 
 from borg.crypto.nonces import MAX_REPRESENTABLE_NONCE
 
-# Lies beside borg's own note of the counter, so an adoption deletes both.
+from vault.engine.settings import settings
+
+# Names the run of the vault that wrote last. Lies beside borg's own note of the counter, so an
+# adoption deletes both.
 _MARKER = "novacron-counter-moved"
-# The shortest and the longest move, as parts of the counters that are left: at first 2**50 and
-# 2**59 blocks of 16 bytes. After a hundred adoptions, about a fifth of the counters is left.
-_SHORTEST_PART, _LONGEST_PART = 2**14, 2**5
+# The longest move, as a part of the counters that are left, which therefore never run out. Each
+# of these leaves about a fifth: 100 adoptions, 13,000 starts of the vault, 50 million writes.
+_AFTER_ADOPTION, _AFTER_START, _AFTER_WRITE = 2**5, 2**12, 2**24
+# The shortest move, as a part of the longest. It passes a writer that does not move, such as borg.
+_SHORTEST_PART = 2**9
 
 
-def move_once(key: Any) -> None:
-    """Move the counter of a repository that is open for writing, unless this vault has done so.
+def move(key: Any) -> None:
+    """Move the counter of a repository that is open for writing.
 
     borg continues from the highest counter that it knows, and stores that in the repository before
     it encrypts. A process that is killed here only causes another move.
@@ -29,10 +36,13 @@ def move_once(key: Any) -> None:
     nonces = key.nonce_manager
     marker = Path(nonces.nonce_file).with_name(_MARKER)
     local = nonces.get_local_free_nonce()
-    if local is not None and marker.exists():
-        return
+    if local is None or not marker.exists():
+        part = _AFTER_ADOPTION
+    else:
+        part = _AFTER_WRITE if marker.read_bytes() == settings.run.encode() else _AFTER_START
     highest = max(local or 0, nonces.get_repo_free_nonce() or 0, nonces.manifest_nonce)
-    left = MAX_REPRESENTABLE_NONCE - highest
-    distance = left // _SHORTEST_PART + secrets.randbelow(left // _LONGEST_PART + 1)
+    longest = (MAX_REPRESENTABLE_NONCE - highest) // part
+    distance = longest // _SHORTEST_PART + secrets.randbelow(longest + 1)
     nonces.commit_local_nonce_reservation(highest + distance, local)
-    marker.touch()
+    if part != _AFTER_WRITE:
+        marker.write_text(settings.run)

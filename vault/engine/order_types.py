@@ -14,6 +14,7 @@ class EngineSettings(TypedDict):
 
     home: str
     holder: str
+    run: str
     ssh: str
     key: str
 

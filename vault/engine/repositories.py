@@ -111,7 +111,7 @@ def writing(
             # A process that was killed just after it had created this one has left it.
             _creation_mark(url).unlink(missing_ok=True)
         stack.enter_context(_heartbeat(repository))
-        counters.move_once(key)
+        counters.move(key)
         Cache.break_lock(repository)
         yield Opened(
             repository, manifest, key, stack.enter_context(_open_cache(repository, key, manifest))
@@ -165,7 +165,7 @@ def compact(place: Place, name: str) -> None:
 def forget_history(place: Place, name: str) -> None:
     """Forget what this vault knows of a repository, which another one has written to since.
 
-    Its next write then moves the repository's encryption counter.
+    Its next write then moves the repository's encryption counter far ahead.
     """
     with _open(place.repository(name), writes=False) as repository:
         SecurityManager.destroy(repository)

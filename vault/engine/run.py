@@ -46,7 +46,7 @@ def main() -> None:
 def _prepare(given: EngineSettings, passphrase: str) -> None:
     """Set up borg for this process; ``ssh`` is the command line that reaches other machines."""
     settings.home, settings.holder = Path(given["home"]), given["holder"]
-    settings.public_key = Path(given["key"])
+    settings.public_key, settings.run = Path(given["key"]), given["run"]
     settings.home.mkdir(mode=0o700, parents=True, exist_ok=True)
     os.umask(0o077)
     sys.argv = ["novacron-vault"]  # borg writes it into each archive
