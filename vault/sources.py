@@ -241,7 +241,7 @@ def _order(request: JobRequest) -> dict[str, Any]:
     match request:
         case ListVms():
             narrowed = {"folder": request.folder, "at_most": request.at_most}
-            purpose = {"for_rollback": request.for_rollback}
+            purpose = {"for_rollback": request.for_rollback, "uuid": request.uuid}
             return {"do": "list", "wanted": request.wanted, **narrowed, **purpose}
         case InspectGuests():
             uuids = dict(zip(request.keys, request.uuids, strict=False))
@@ -256,7 +256,7 @@ def _order(request: JobRequest) -> dict[str, Any]:
         case LockGuest():
             return {"do": "lock", "key": request.key}
     assert isinstance(request, ReleaseGuest), "a host's key needs no importer"
-    options = {"start": request.start, "autostart": request.autostart}
+    options = {"start": request.start, "autostart": request.autostart, "uuid": request.uuid}
     return {"do": "release", "key": request.key, "for_rollback": True, **options}
 
 

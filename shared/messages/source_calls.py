@@ -29,7 +29,8 @@ class ListVms(Struct, frozen=True, kw_only=True, tag="list_source_vms"):
     """Answered with ``VmsFound``: all, or those whose key or name is in ``wanted``.
 
     vSphere can narrow all to those below a ``folder``, and to ``at_most`` so many. With
-    ``for_rollback``, the vault may retry a password that the source has refused.
+    ``for_rollback``, the vault may retry a password that the source has refused. ``uuid`` is as in
+    ``ReleaseGuest``, for the one key in ``wanted``.
     """
 
     place: SourcePlace
@@ -37,6 +38,7 @@ class ListVms(Struct, frozen=True, kw_only=True, tag="list_source_vms"):
     folder: str = ""
     at_most: int = 0
     for_rollback: bool = False
+    uuid: str = ""
 
 
 class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
@@ -78,7 +80,8 @@ class LockGuest(Struct, frozen=True, kw_only=True, tag="lock_guest"):
 class ReleaseGuest(Struct, frozen=True, kw_only=True, tag="release_guest"):
     """Take an import's lock from a VM, if it has one, and ``start`` its guest if that is off.
 
-    ``autostart``: it had that before the lock. Answered with ``GuestsSeen``.
+    ``autostart``: it had that before the lock. If vSphere has given a VM to start a new id, it is
+    searched by its ``uuid``, and keeps ``key`` in the answer. Answered with ``GuestsSeen``.
     """
 
     place: SourcePlace
@@ -86,6 +89,7 @@ class ReleaseGuest(Struct, frozen=True, kw_only=True, tag="release_guest"):
     decided: Decided
     start: bool
     autostart: bool = False
+    uuid: str = ""
 
 
 class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):

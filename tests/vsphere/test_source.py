@@ -334,6 +334,33 @@ def test_vm_with_a_new_id_is_found_by_its_uuid(source):
     assert source.guest(uuids=(uuid,), decided=(1, next(_numbers))).power is OldPower.UNKNOWN
 
 
+def test_rollback_starts_a_vm_with_a_new_id_only_if_it_is_the_one_with_the_note(source):
+    uuid = source.vm.config.uuid
+    assert source.order(LockGuest).locked
+    note = source.vm.config.annotation
+    source.vm.Unregister()
+
+    def is_refused(reason):
+        with pytest.raises(SourceFailed, match=reason):
+            source.listed(source.key, uuid=uuid, for_rollback=True)
+        with pytest.raises(SourceFailed, match=reason):
+            source.order(ReleaseGuest, start=True, uuid=uuid)
+        return not source.proxy.calls["PowerOnVM_Task"]
+
+    older = source.site.add_vm(f"{source.name} replica", source.flat, uuid=uuid)
+    assert is_refused("lacks NovaCron's note")
+    own = source.site.add_vm(source.name, source.flat, uuid=uuid, annotation=note)
+    assert is_refused("2 VMs have its UUID")
+    older.Unregister()
+
+    (found,) = source.listed(source.key, uuid=uuid, for_rollback=True)
+    assert (found.key, found.guest.power, found.obstacles) == (source.key, OldPower.OFF, ())
+    for _ in ("first", "repeated"):
+        guest = source.order(ReleaseGuest, start=True, uuid=uuid)
+        assert (guest.power, guest.locked) == (OldPower.RUNNING, False)
+    assert (own.config.annotation, source.proxy.calls["PowerOnVM_Task"]) == ("Ask Ada", 1)
+
+
 def test_definition_that_cannot_be_parsed_affects_only_its_vm(source):
     other = Source(source.vault, source.directory, source.site)
     done(other.vm.Reconfigure(vim.vm.ConfigSpec(annotation="MARK")))

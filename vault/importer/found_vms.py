@@ -1,9 +1,10 @@
 """Puts together what a VM's definition says and what its host knows."""
 
 import shutil
-from typing import Any, Dict, List, Mapping, Optional, Sequence
+from typing import Any, Dict, List, Mapping, Optional, Sequence, Tuple
 
 from vault.importer import programs
+from vault.importer.frames import SourceRequestFailed
 from vault.importer.host import OFF, PAUSED, RUNNING, UNKNOWN, Host, VmState
 
 NO_QEMU_NBD = (
@@ -50,7 +51,8 @@ def read_guests(
     """
     states = host.states(keys) if keys else {}
     missing = {key: (uuids or {}).get(key, "") for key in keys if key not in states}
-    for key, twins in (host.find_again(missing) if missing and uuids is not None else {}).items():
+    for key, found in (host.find_again(missing) if missing and uuids is not None else {}).items():
+        twins = found.values()
         if any(twin.power in (RUNNING, PAUSED) for twin in twins):
             states[key] = VmState("", RUNNING)
         elif twins and not is_decided and all(t.power == OFF and t.has_lock for t in twins):
@@ -61,3 +63,27 @@ def read_guests(
         for key in keys
         if key in states or not host.is_gone(key)
     }
+
+
+def find_successor(host: Host, key: str, uuid: str) -> Optional[Tuple[str, VmState]]:
+    """Return the new key and the state of a missing VM, for a rollback; None if there is none.
+
+    The import's note proves that a VM is no copy from before the cutover. A guest that runs, or
+    that only a person can start, needs no proof. Raises SourceRequestFailed if it may be another.
+    """
+    twins = host.find_again({key: uuid}).get(key, {}) if uuid else {}
+    running = [(new_key, twin) for new_key, twin in twins.items() if twin.power == RUNNING]
+    if running or not twins:
+        return running[0] if running else None
+    new_key, twin = next(iter(twins.items()))
+    if len(twins) > 1:
+        names = ", ".join(sorted(other.name for other in twins.values()))
+        why = f"{len(twins)} VMs have its UUID ({names})"
+    elif not (twin.has_lock or twin.lockless or twin.power == UNKNOWN):
+        why = f"{twin.name} has its UUID, but lacks NovaCron's note, and may be an older copy"
+    else:
+        return new_key, twin
+    raise SourceRequestFailed(
+        f"the source VM is no longer registered, and {why}: once the imported VM is off, power the "
+        "right VM on at the source, and run novacron import back"
+    )

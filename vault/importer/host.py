@@ -71,8 +71,8 @@ class Host(abc.ABC):
         """Return whether a VM that ``states`` has not returned is gone for certain."""
         return True
 
-    def find_again(self, uuids: Mapping[str, str]) -> Dict[str, List[VmState]]:
-        """Return the VMs that have the UUIDs of missing ones, by the missing keys."""
+    def find_again(self, uuids: Mapping[str, str]) -> Dict[str, Dict[str, VmState]]:
+        """Return the VMs that have the UUIDs of missing ones, by the missing and the new keys."""
         return {}
 
     def close(self) -> None:  # noqa: B027

@@ -16,7 +16,7 @@ from vault.importer import frames, mutex, programs
 from vault.importer.disk_copy import copy_disks
 from vault.importer.files_host import FilesHost
 from vault.importer.formats.described import Unfit
-from vault.importer.found_vms import describe_all, read_guests
+from vault.importer.found_vms import describe_all, find_successor, read_guests
 from vault.importer.frames import SourceRequestFailed, SourceSilent
 from vault.importer.host import FORBID_SHUTDOWN, OFF, RUNNING, Host, VmState
 from vault.importer.libvirt_host import LibvirtHost
@@ -89,7 +89,13 @@ def _state_of(host: Host, key: str) -> Optional[VmState]:
 
 
 def _list(host: Host, order: Order, _: VaultLink) -> Any:
-    vms = describe_all(host, host.states(order["wanted"]))
+    states = host.states(order["wanted"])
+    if not states and order.get("uuid"):
+        (key,) = order["wanted"]
+        successor = find_successor(host, key, order["uuid"])
+        vms = [] if successor is None else describe_all(host, dict([successor]))
+        return {"vms": [{**vm, "key": key} for vm in vms]}
+    vms = describe_all(host, states)
     # A list of all VMs would take too long, and a rollback reads no disk.
     for vm in vms if order["wanted"] and not order.get("for_rollback") else ():
         if all(
@@ -155,15 +161,32 @@ def _release(host: Host, order: Order, link: VaultLink) -> Any:
     key = order["key"]
     with _vm_lock(order, link):
         state = _state_of(host, key) if host.has_guests else None
-        if state is not None:
-            reason = dict(state.obstacles).get("unreadable")
-            if reason is not None:
-                raise SourceRequestFailed(f"{state.name} was not released: {reason}")
-            host.unlock(key, state, order["autostart"])
-        if state is not None and order["start"] and state.is_stopped:
-            mutex.end_reader(order["source"], key)
-            host.start(key)
+        if state is None:
+            successor = find_successor(host, key, order["uuid"]) if order["start"] else None
+            if successor is None:
+                return {"guests": read_guests(host, [key])}
+            new_key, state = successor
+            _check_readable(state)
+            # The note goes last, so that a repeated order still recognizes the VM.
+            _start(host, new_key, state, order)
+            host.unlock(new_key, state, order["autostart"])
+            return {"guests": {key: read_guests(host, [new_key])[new_key]}}
+        _check_readable(state)
+        host.unlock(key, state, order["autostart"])
+        _start(host, key, state, order)
         return {"guests": read_guests(host, [key])}
+
+
+def _check_readable(state: VmState) -> None:
+    reason = dict(state.obstacles).get("unreadable")
+    if reason is not None:
+        raise SourceRequestFailed(f"{state.name} was not released: {reason}")
+
+
+def _start(host: Host, key: str, state: VmState, order: Order) -> None:
+    if order["start"] and state.is_stopped:
+        mutex.end_reader(order["source"], key)
+        host.start(key)
 
 
 def _copy(host: Host, order: Order, link: VaultLink) -> Any:

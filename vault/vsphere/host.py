@@ -95,17 +95,17 @@ class VsphereHost(Host):
         """A VM that was unregistered, or that the user may no longer see, can still run."""
         return False
 
-    def find_again(self, uuids: Mapping[str, str]) -> dict[str, list[VmState]]:
+    def find_again(self, uuids: Mapping[str, str]) -> dict[str, dict[str, VmState]]:
         """A VM gets a new id when it, or its host, is registered again."""
         with self._explained():
             every = self._session.read_all({vim.VirtualMachine: ["config.uuid"]})
         return {
-            key: [
-                state
+            key: {
+                new_key: state
                 for vm, one in every.items()
                 if _has_uuid(one, key, uuid) and (new_key := _key(vm, one)) != key
                 for state in self.states([new_key]).values()
-            ]
+            }
             for key, uuid in uuids.items()
         }
 

@@ -9,7 +9,7 @@ from controlplane.features.imports.services.phases import phase_of
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
-from shared.records.imports import Import
+from shared.records.imports import Import, Runs
 
 _BOTH = (FindingCode.IMPORT_OLD_GUEST_RUNS, "its source VM was started again")
 _NEITHER = {
@@ -39,7 +39,7 @@ def check_imports(state: ClusterState) -> Iterator[Issue]:
                 verdict=FindingVerdict.FAILED,
                 since=record.old_runs_since,
             )
-        elif record.is_watch_failing and record.unwatched is not None:
+        elif record.runs is Runs.NEW and record.unwatched is not None:
             yield Issue(
                 code=FindingCode.IMPORT_UNWATCHED,
                 kind="import",

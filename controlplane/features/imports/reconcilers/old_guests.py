@@ -1,7 +1,7 @@
 """Asks import sources about old guests that must not run, or were left off. Runs on the leader.
 
-A poll that cannot see a guest is recorded. That is no finding if the source does not answer at all:
-many are switched off once their VMs have left.
+A poll that cannot see a guest is recorded, as a finding. It raises no alert if the source does not
+answer at all: many are switched off once their VMs have left.
 """
 
 from __future__ import annotations

@@ -58,7 +58,8 @@ async def _check_source(context: StepContext) -> Outcome:
     if calls.source.kind is SourceKind.FILES:
         return Done(note_delay(""))
     try:
-        request = ListVms(place=calls.place, wanted=(calls.record.key,), for_rollback=True)
+        key, uuid = calls.record.key, calls.record.blueprint.uuid
+        request = ListVms(place=calls.place, wanted=(key,), for_rollback=True, uuid=uuid)
         found = await calls.vm(request)
     except Unavailable as unavailable:
         if waits := await await_source(context, unavailable, ASK_LIMIT):

@@ -96,6 +96,7 @@ class SourceCalls:
             decided=self.decided,
             start=start,
             autostart=self.record.autostart,
+            uuid=self.record.blueprint.uuid,
         )
         guest = self.guest_in(await self.ask(request, GuestsSeen))
         if guest.locked or (start and guest.power not in (OldPower.RUNNING, OldPower.PAUSED)):

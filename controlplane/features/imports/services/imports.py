@@ -299,7 +299,9 @@ async def plan_rollback(
             "data written since the import stays in the imported VM, which cannot be started again",
         ),
     )
-    vms = await source_vms(context, source, record.key, for_rollback=True)
+    vms = await source_vms(
+        context, source, record.key, for_rollback=True, uuid=record.blueprint.uuid
+    )
     found = next((vm for vm in vms if vm.key == record.key), None)
     if found is not None:
         plan = replace(plan, power=found.guest.power)

@@ -163,6 +163,7 @@ async def source_vms(
     *wanted: str,
     folder: str = "",
     for_rollback: bool = False,
+    uuid: str = "",
 ) -> tuple[FoundVm, ...]:
     """Return all VMs of a source, or those of some names or keys. Raises as ``ask_vault``."""
     request = ListVms(
@@ -170,6 +171,7 @@ async def source_vms(
         wanted=wanted,
         folder=folder,
         for_rollback=for_rollback,
+        uuid=uuid,
     )
     found = await ask_vault(context, source.target, request, VmsFound, LIST_LIMIT_S)
     return tuple(map(_with_named_networks, found.vms))

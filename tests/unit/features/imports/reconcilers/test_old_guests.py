@@ -48,7 +48,7 @@ async def world():
 
 
 @pytest.mark.parametrize(
-    ("change", "is_finding"),
+    ("change", "is_alert"),
     [
         ({"password": "changed"}, True),
         ({"host_key": "ssh-ed25519 AAAA"}, True),
@@ -57,7 +57,7 @@ async def world():
     ],
     ids=["password", "host key", "unknown", "unreachable"],
 )
-async def test_watch_that_cannot_see_says_so_until_it_sees_again(world, change, is_finding):
+async def test_watch_that_cannot_see_says_so_until_it_sees_again(world, change, is_alert):
     await world.watch(2)
     seen_at, before = world.clock.now(), {name: getattr(world.there, name) for name in change}
     vars(world.there).update(change)
@@ -66,8 +66,8 @@ async def test_watch_that_cannot_see_says_so_until_it_sees_again(world, change, 
     assert world.findings == []
     await world.watch(3)
 
-    assert world.findings == ["import_unwatched"] * is_finding
-    assert world.record.is_watch_failing == is_finding
+    assert world.findings == ["import_unwatched"]
+    assert world.record.is_watch_failing == is_alert
     assert world.was_seen_off(seen_at)
     shown = await world.ask_api("GET", "/imports/web-shop")
     assert shown["unwatched_why"]
@@ -86,10 +86,10 @@ async def test_sighting_is_recorded_only_every_ten_minutes(world):
     assert world.state.revision == revision + 1
 
 
-async def test_source_that_refuses_and_is_silent_in_turn_stays_a_finding(world):
+async def test_source_that_refuses_and_is_silent_in_turn_stays_an_alert(world):
     world.there.password = "changed"
     await world.watch(3)
     for is_away in (True, False, True):
         world.there.is_away = is_away
         await world.watch(1)
-        assert world.findings == ["import_unwatched"]
+        assert world.record.is_watch_failing
