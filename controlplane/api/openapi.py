@@ -12,7 +12,7 @@ from controlplane.api.answer import BYTES
 from controlplane.api.preconditions import IDEMPOTENCY_KEY, KEY_LENGTH_MAX, KEY_PATTERN, PATCH_TYPES
 from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import BASE, Route
-from controlplane.api.schema import Schema, components, input_components
+from controlplane.api.schema import Schema, components, input_components, open_enums
 from controlplane.services.etags import IF_MATCH
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.node_views import NodeView
@@ -92,8 +92,11 @@ _SUMMARIES = {
 }
 
 
-def build_document(version: str, routes: Sequence[Route]) -> Schema:
-    """Return the document; ``version`` is the release that serves it."""
+def build_document(version: str, routes: Sequence[Route], *, closed_enums: bool = False) -> Schema:
+    """Return the document; ``version`` is the release that serves it.
+
+    ``closed_enums`` is for clients that only meet this release, such as the console.
+    """
     views: list[type[Struct]] = [r.view for r in routes if r.view is not None]
     views += [route.plan_view for route in routes]
     views += [route.rows for route in routes if route.rows is not None]
@@ -104,7 +107,10 @@ def build_document(version: str, routes: Sequence[Route]) -> Schema:
         f"{name}Input": schema | {"title": f"{name}Input"}
         for name, schema in input_components(inputs, _INPUTS).items()
     }
-    schemas = {**components([*views, Problem], _VIEWS), **found}
+    schemas = components([*views, Problem], _VIEWS)
+    if not closed_enums:
+        open_enums(schemas)
+    schemas |= found
     _move_object_defaults(schemas)
     paths: dict[str, Schema] = {}
     for route in routes:

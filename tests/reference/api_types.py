@@ -35,7 +35,7 @@ PRIMITIVES = {
 
 def render() -> str:
     """Return the whole file."""
-    document = build_document("", ROUTES)
+    document = build_document("", ROUTES, closed_enums=True)
     # OpenAPI does not describe what is in the event stream.
     streamed = components([ProgressFrameView], "{name}")
     schemas: dict[str, Schema] = {**streamed, **document["components"]["schemas"]}

@@ -55,7 +55,7 @@ def _import_all(package: str) -> None:
 
 
 def _api() -> Iterator[str]:
-    document = build_document("", ROUTES)
+    document = build_document("", ROUTES, closed_enums=True)
     for path, methods in document["paths"].items():
         for method, operation in methods.items():
             name = f"api {method.upper()} {path}"

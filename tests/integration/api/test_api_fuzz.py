@@ -61,7 +61,9 @@ BOUNDED = settings(
     phases=(Phase.explicit, Phase.generate),
     suppress_health_check=list(HealthCheck),
 )
-DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document(VERSION, ROUTES)))
+DOCUMENT: dict[str, Any] = msgspec.json.decode(
+    to_json(build_document(VERSION, ROUTES, closed_enums=True))
+)
 SETTINGS = "/api/v1/cluster/settings"
 EXISTING = {"path.vm": "existing", "path.node": "n1", "path.image": "existing"}
 

@@ -24,7 +24,7 @@ KINDS = list(sdk_views.places())
 
 
 def answers_of_this_release() -> Fields:
-    schemas = build_document("", ROUTES)["components"]["schemas"]
+    schemas = build_document("", ROUTES, closed_enums=True)["components"]["schemas"]
     return {name: schemas[name]["properties"] for name in schemas if "properties" in schemas[name]}
 
 

@@ -39,6 +39,8 @@ PUBLIC_KEY = (
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ada@home"
 )
 DOCUMENT: dict[str, Any] = msgspec.json.decode(to_json(build_document("0.1.0", ROUTES)))
+# This release itself answers only with the values that it lists.
+CLOSED = msgspec.json.decode(to_json(build_document("0.1.0", ROUTES, closed_enums=True)))
 
 
 def refs(value: Any) -> set[str]:
@@ -130,6 +132,18 @@ def test_openapi_input_schemas_allow_no_unknown_fields_or_values() -> None:
             assert "unknown" not in schema.get("enum", ())
             if "properties" in schema:
                 assert schema["additionalProperties"] is False
+
+
+def test_enums_are_open_in_responses_and_closed_in_requests() -> None:
+    schemas = DOCUMENT["components"]["schemas"]
+    answers = {name: schema for name, schema in schemas.items() if not name.endswith("Input")}
+    closed = re.findall(r'"(\w+)":{[^{}]*"enum":\[(.*?)\]', to_json(answers).decode())
+    # The tags of unions remain, each with its one value.
+    assert {(name, "," in values) for name, values in closed} == {("type", False)}
+    assert schemas["VmPhase"]["type"] == "string"
+    assert "Running" in schemas["VmPhase"]["x-extensible-enum"]
+    assert schemas["PowerInput"] == CLOSED["components"]["schemas"]["PowerInput"]
+    assert "running" in schemas["PowerInput"]["enum"]
 
 
 @pytest.mark.parametrize("path", ["/openapi.json", "/api/v1/openapi.json"])
@@ -237,5 +251,5 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
 
 
 def check(ref: str, value: Any) -> None:
-    schema = {"$ref": ref, "components": DOCUMENT["components"]}
+    schema = {"$ref": ref, "components": CLOSED["components"]}
     jsonschema.Draft202012Validator(schema).validate(value)
