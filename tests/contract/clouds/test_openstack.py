@@ -10,10 +10,10 @@ from msgspec.structs import replace
 
 from controlplane.features.clouds.port import CloudApi, PowerAction, ResourceType
 from controlplane.features.clouds.settings import CloudSettings
-from shared.errors import CloudNotAsked, CloudRefused
+from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
 from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
 from tests.lab.own_network import own_network
-from tests.worlds.contract.clouds.nova_site import LOGIN, OpenStackSite, openstack_site
+from tests.worlds.contract.clouds.nova_site import LOGIN, PROJECT, OpenStackSite, openstack_site
 from tests.worlds.contract.clouds.proxy import Response, as_json, fault_proxy
 from tests.worlds.contract.clouds.site import processes
 from tests.worlds.features.alerting.receivers import certificates
@@ -21,6 +21,7 @@ from tests.worlds.features.alerting.receivers import certificates
 pytestmark = pytest.mark.lab
 ID = "11111111-1111-4111-8111-111111111111"
 ACTION = "POST /v2.1/servers/ID/action"
+PIKE = {"OpenStack-API-Version": "compute 2.47"}
 
 
 @pytest.fixture
@@ -163,10 +164,56 @@ async def test_region_is_needed_if_there_are_several(site: OpenStackSite) -> Non
     async with processes(site.settings) as providers:
         with pytest.raises(CloudNotAsked, match="one, two"):
             await providers.api(site.account).identify()
-        site.proxy.answers["GET /two/servers/detail"] = as_json(200, {"servers": []})
+        site.proxy.answers["GET /two/servers/detail"] = as_json(200, {"servers": []}, **PIKE)
         site.proxy.answers["GET /two/flavors/detail"] = as_json(403, {"x": {"message": "No."}})
         identity = await providers.api(replace(site.account, region="two")).identify()
     assert (identity.region, identity.missing) == ("two", ("os_compute_api:flavors",))
+
+
+def versions(status: int, *paths: str) -> Response:
+    """Behind a proxy, the links name an internal host, and lack the proxy's prefix."""
+    links = {path: [{"rel": "self", "href": f"http://nova.internal/{path}/"}] for path in paths}
+    listed = [{"id": path if "." in path else f"{path}.0", "links": links[path]} for path in paths]
+    return as_json(status, {"versions": listed})
+
+
+@pytest.mark.parametrize(
+    ("compute", "volume", "servers"),
+    [("", "", "/v2.1"), (f"/v2/{PROJECT}", f"/v2/{PROJECT}/", f"/v2.1/{PROJECT}")],
+    ids=["unversioned", "older version"],
+)
+async def test_versions_are_discovered_once_at_the_catalogs_host(
+    site: OpenStackSite, api: CloudApi, compute: str, volume: str, servers: str
+) -> None:
+    site.keystone.catalog["compute", "one"] = f"http://{site.proxy.host}/compute{compute}"
+    site.keystone.catalog["volumev2", "one"] = f"http://{site.proxy.host}/volume{volume}"
+    attached = server(**{"os-extended-volumes:volumes_attached": [{"id": "v"}]})
+    site.proxy.answers |= {
+        "GET /compute/": versions(200, "v2", "v2.1"),
+        "GET /volume/": versions(300, "v2", "v3"),
+        f"GET /compute{servers}/servers/detail": as_json(200, {"servers": [attached]}),
+        f"GET /volume/v3/{PROJECT}/volumes/detail": as_json(
+            200, {"volumes": [{"id": "v", "size": 9}]}
+        ),
+    }
+    site.proxy.faults["GET /compute/"] = site.failed
+    with pytest.raises(CloudUnreachable):
+        await api.instances()
+    for _ in range(2):
+        assert [instance.disks[0].size_gib for instance in await api.instances()] == [9]
+    assert [len(site.proxy.sent(f"GET /{name}/")) for name in ("compute", "volume")] == [2, 1]
+
+
+async def test_nova_without_the_microversion_is_refused(site: OpenStackSite, api: CloudApi) -> None:
+    with pytest.raises(CloudNotAsked, match=r"microversion 2\.47"):
+        await api.identify()
+
+    site.keystone.catalog["compute", "one"] = f"http://{site.proxy.host}/v2/{PROJECT}"
+    for answer in (versions(200, "v2"), Response(404)):
+        site.proxy.answers["GET /"] = answer
+        for call in (api.identify, lambda: api.create(site.offer.new())):
+            with pytest.raises(CloudNotAsked, match=r"does not offer version 2\.1"):
+                await call()
 
 
 async def test_security_groups_are_not_spread_to_other_nics(

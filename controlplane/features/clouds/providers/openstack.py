@@ -21,6 +21,11 @@ from controlplane.features.clouds.port import (
     ResourceType,
 )
 from controlplane.features.clouds.providers.accounts import credentials_of
+from controlplane.features.clouds.providers.openstack_versions import (
+    is_version,
+    offered_versions,
+    split_url,
+)
 from controlplane.features.clouds.providers.transport import (
     Reply,
     Transport,
@@ -35,8 +40,12 @@ Json = dict[str, Any]
 
 _HEADERS = {"Accept": "application/json", "Content-Type": "application/json"}
 # The first microversion (Pike) in which a server includes its flavor's name and size.
-_NOVA_VERSION = {"OpenStack-API-Version": "compute 2.47"}
+_MICROVERSION = "2.47"
+_NOVA_VERSION = {"OpenStack-API-Version": f"compute {_MICROVERSION}"}
 _COMPUTE, _VOLUMES, _NETWORK = "compute", "block-storage", "network"
+_VERSIONS = {_COMPUTE: "v2.1", _VOLUMES: "v3"}
+# Cinder's types in a catalog; of several, the last one counts.
+_VOLUME_SERVICES = ("volume", "volumev2", _VOLUMES, "volumev3")
 # A token is replaced this long before it expires.
 TOKEN_MARGIN_S = 120
 SERIAL_LINES = 2000
@@ -86,13 +95,16 @@ class OpenStack:
         self._key = credentials_of("openstack", account.key)
         self._token, self._expires_s = "", 0.0
         self._login: Json = {}
+        self._urls: dict[str, str] = {}
         self._region = account.region
 
     def identify(self) -> Identity:
         self._token, missing = "", []
         for path, rule in (("/servers/detail", "servers:detail"), ("/flavors/detail", "flavors")):
             try:
-                self._call("GET", f"{path}?limit=1")
+                reply = self._send("GET", f"{path}?limit=1", None, _COMPUTE)
+                _parsed(reply, "GET")
+                _check_microversion(reply)
             except _Refused as error:
                 if error.status != 403:
                     raise
@@ -251,6 +263,9 @@ class OpenStack:
     def _call(
         self, method: str, path: str, body: Json | None = None, service: str = _COMPUTE
     ) -> Json:
+        return _parsed(self._send(method, path, body, service), method)
+
+    def _send(self, method: str, path: str, body: Json | None, service: str) -> Reply:
         is_cached = bool(self._token) and self._transport.clock.boottime_s() < self._expires_s
         if not is_cached:
             self._log_in()
@@ -261,12 +276,12 @@ class OpenStack:
             method, self._url(service) + path, headers, data, method != "GET"
         )
         if reply.status != 401:
-            return _parsed(reply, method)
+            return reply
         self._token = ""
         if not is_cached:
             raise CloudNotAsked(f"the {service} service does not accept the token of the login")
         # The token was revoked, and nothing was done.
-        return self._call(method, path, body, service)
+        return self._send(method, path, body, service)
 
     def _log_in(self) -> None:
         self._token = ""
@@ -282,7 +297,7 @@ class OpenStack:
             reason = str(error).replace(self._key.secret, "…")
             raise CloudNotAsked(f"the login failed: {reason}") from None
         check_account(self._account.id, login["project"]["id"])
-        self._login = login
+        self._login, self._urls = login, {}
         regions = sorted(self._endpoints(_COMPUTE))
         if not self._region and len(regions) == 1:
             self._region = regions[0]
@@ -298,11 +313,12 @@ class OpenStack:
 
     def _endpoints(self, service: str) -> dict[str, str]:
         """Return the public URLs of a service by region."""
-        names = (service, "volumev3") if service == _VOLUMES else (service,)
+        names = _VOLUME_SERVICES if service == _VOLUMES else (service,)
         return {
             endpoint.get("region_id") or endpoint.get("region") or "": endpoint["url"].rstrip("/")
+            for name in names
             for entry in self._login.get("catalog", ())
-            if entry["type"] in names
+            if entry["type"] == name
             for endpoint in entry["endpoints"]
             if endpoint["interface"] == "public"
         }
@@ -316,7 +332,45 @@ class OpenStack:
                 self._transport.check(url)
             except CloudNotAsked as error:
                 raise CloudRefused(str(error)) from None
-        return url.removesuffix("/v2.0") if service == _NETWORK else url
+        if service == _NETWORK:
+            return url.removesuffix("/v2.0")
+        if service not in self._urls:
+            self._urls[service] = self._discover(service, url)
+        return self._urls[service]
+
+    def _discover(self, service: str, url: str) -> str:
+        """Return the URL of the version that is needed, at the host that the catalog names."""
+        wanted, project_id = _VERSIONS[service], self._login["project"]["id"]
+        given = split_url(url, project_id)
+        if is_version(given.version, wanted):
+            return url
+        headers = _HEADERS | {"X-Auth-Token": self._token}
+        root = f"{given.root}/"
+        reply = self._transport.send("GET", root, headers, None, False, takes_choices=True)
+        if reply.status >= 500 or reply.status == 408:
+            raise CloudUnreachable(f"the {service} service lists no versions (HTTP {reply.status})")
+        offered = offered_versions(reply.body)
+        if offered is None and not given.version:
+            return url  # A proxy may serve one version under any path.
+        if not any(is_version(name, wanted) for name in offered or ()):
+            failure = CloudNotAsked if service == _COMPUTE else CloudRefused
+            raise failure(
+                f"the {service} service does not offer version {wanted[1:]} of its API: ask the "
+                "provider to add it to the catalog"
+            )
+        # Before Yoga, Cinder needs the project in the path.
+        project = given.project or (f"/{project_id}" if service == _VOLUMES else "")
+        return f"{root}{wanted}{project}"
+
+
+def _check_microversion(reply: Reply) -> None:
+    """A Nova that ignores the microversion creates servers whose listing cannot be read."""
+    names = ("openstack-api-version", "x-openstack-nova-api-version")
+    if not any(reply.headers.get(name, "").endswith(_MICROVERSION) for name in names):
+        raise CloudNotAsked(
+            f"the compute service does not answer with microversion {_MICROVERSION}: it needs "
+            "OpenStack Pike or newer, and its proxy must pass the header OpenStack-API-Version"
+        )
 
 
 def _parsed(reply: Reply, method: str) -> Json:

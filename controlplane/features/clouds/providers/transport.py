@@ -73,8 +73,16 @@ class Transport:
                 )
 
     def send(
-        self, method: str, url: str, headers: Mapping[str, str], body: bytes | None, changes: bool
+        self,
+        method: str,
+        url: str,
+        headers: Mapping[str, str],
+        body: bytes | None,
+        changes: bool,
+        *,
+        takes_choices: bool = False,
     ) -> Reply:
+        """With ``takes_choices``, the status 300 is an answer, and no redirect."""
         self.check(url)
         parts, name = urlsplit(url), _entry(url)
         with closing(self._connect(url)) as connection:
@@ -94,7 +102,7 @@ class Transport:
         reply = Reply(response.status, {k.lower(): v for k, v in response.getheaders()}, data)
         if reply.status == 429:
             raise CloudThrottled(f"{name} limits the rate of requests")
-        if 300 <= reply.status < 400:
+        if 300 <= reply.status < 400 and not (takes_choices and reply.status == 300):
             # 302 and 303 may point to the result of a request that was carried out.
             failure = CloudNotAsked if reply.status in (301, 307, 308) else CloudUnreachable
             place = urlsplit(reply.headers.get("location", "")).netloc.rpartition("@")[2] or name
