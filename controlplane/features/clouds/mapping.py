@@ -120,6 +120,10 @@ def _too_large(spec: VmSpec, instance_type: InstanceType) -> Iterator[FieldError
         yield FieldError("/flavor", "too_small", f"{name} has only {has}: choose a larger flavor")
     if root_gib is None or not spec.disks:
         return
+    if root_gib == 0:  # as release 0.7 has stored it
+        message = f"{name} has no disk: map it again (novacron cloud set), so that it gets volumes"
+        yield FieldError("/flavor", "not_mapped", message)
+        return
     if spec.disks[0].size_gib > root_gib:
         message = f"{name} has a disk of {root_gib} GiB: choose a larger flavor or a smaller disk"
         yield FieldError("/spec/disks/0/size_gib", "too_large", message)

@@ -114,9 +114,9 @@ class Resources(Struct, frozen=True):
 
 
 class NewInstance(Struct, frozen=True, kw_only=True):
-    """The instance and its disks get ``tag`` in the same request, and the disks are deleted with
-    it. ``token`` makes the request idempotent where the provider supports that. The request is
-    not sent after ``send_by_s`` on the boot-time clock: a later leader relies on that.
+    """The instance gets ``tag`` in the same request. Its disks are deleted with it, and have the
+    tag by then. ``token`` makes the request idempotent where the provider supports that. The
+    request is not sent after ``send_by_s`` on the boot-time clock: a later leader relies on that.
     """
 
     name: str

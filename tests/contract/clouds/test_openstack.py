@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
-from controlplane.features.clouds.port import CloudApi, PowerAction, ResourceType
+from controlplane.features.clouds.port import TAG, CloudApi, PowerAction, ResourceType
 from controlplane.features.clouds.settings import CloudSettings
 from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
 from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
@@ -214,6 +215,56 @@ async def test_nova_without_the_microversion_is_refused(site: OpenStackSite, api
         for call in (api.identify, lambda: api.create(site.offer.new())):
             with pytest.raises(CloudNotAsked, match=r"does not offer version 2\.1"):
                 await call()
+
+
+async def test_diskless_flavor_gets_volumes_of_the_default_type(
+    site: OpenStackSite, api: CloudApi
+) -> None:
+    flavor = {"id": "7", "name": site.offer.type, "vcpus": 2, "ram": 4096, "disk": 0}
+    site.proxy.answers |= {
+        "GET /v2.1/flavors/detail": as_json(200, {"flavors": [flavor]}),
+        "GET /v3/types/default": as_json(200, {"volume_type": {"name": "ssd"}}),
+        site.creating: as_json(202, {"server": {"id": ID}}),
+    }
+    with pytest.raises(CloudRefused, match=r"has no disk.* no block-storage service"):
+        await api.types((site.offer.type,))
+    site.keystone.catalog["volumev3", "one"] = f"http://{site.proxy.host}/v3"
+    site.proxy.faults["GET /v2.1/flavors/detail"] = Response(401)  # so that it is read again
+
+    (found,) = await api.types((site.offer.type,))
+    await api.create(site.offer.new(disks_gib=(20, 50)))
+
+    assert (found.root_gib, found.disk_type) == (None, "ssd")
+    sent = json.loads(site.proxy.sent(site.creating)[0].body)["server"]
+    volumes = sent["block_device_mapping_v2"]
+    assert "imageRef" not in sent
+    assert [(v.get("uuid"), v["volume_size"], v["delete_on_termination"]) for v in volumes] == [
+        (site.offer.image, 20, True),
+        (None, 50, True),
+    ]
+
+
+async def test_volumes_are_tagged_for_their_servers_deletion_until_a_release(
+    site: OpenStackSite, api: CloudApi
+) -> None:
+    """Only a disk with the tag is deleted if Nova leaves it behind."""
+    site.keystone.catalog["volumev3", "one"] = f"http://{site.proxy.host}/v3"
+    attached = [{"id": "root", "delete_on_termination": True}, {"id": "data"}]
+    volumes = {"os-extended-volumes:volumes_attached": attached}
+    serve(site, image="", metadata={TAG: "cluster/vm-1"}, **volumes)
+    for name, tag in (("root", "cluster/vm-1"), ("data", "other/vm-2")):
+        volume = {"id": name, "status": "in-use", "metadata": {TAG: tag}}
+        site.proxy.answers[f"GET /v3/volumes/{name}"] = as_json(200, {"volume": volume})
+
+    await api.delete(ID)
+    await api.set_tag(ID, None)
+
+    assert [r.action for r in site.proxy.requests if r.method in ("PUT", "DELETE")] == [
+        f"PUT /v3/volumes/root/metadata/{TAG}",
+        "DELETE /v2.1/servers/ID",
+        f"DELETE /v3/volumes/root/metadata/{TAG}",
+        f"DELETE /v2.1/servers/ID/metadata/{TAG}",
+    ]
 
 
 async def test_security_groups_are_not_spread_to_other_nics(

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, KnowsCluster, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, KnowsCluster, require_level
 from controlplane.features.clouds.mapping import OWNED
 from controlplane.state import name_of
 from shared.derived.problems import named
@@ -54,7 +54,7 @@ class CreateCloud(Struct, frozen=True, kw_only=True, tag="create_cloud"):
 class ChangeCloud(Struct, frozen=True, kw_only=True, tag="change_cloud"):
     """Merges changes into a cloud, and returns its id; None removes an entry.
 
-    Raises NotFound, ValidationFailed.
+    Raises NotFound, UpgradeUnfinished, ValidationFailed.
     """
 
     cloud_id: str
@@ -70,6 +70,9 @@ class ChangeCloud(Struct, frozen=True, kw_only=True, tag="change_cloud"):
 
     def decide(self, transaction: Transaction) -> str:
         cloud = transaction.resource(Cloud, self.cloud_id)
+        is_diskless = any(kind and kind.root_gib is None for kind in self.flavors.values())
+        if is_diskless and cloud.provider == "openstack":
+            require_level(transaction, REVIEW_LEVEL, "an OpenStack flavor without a disk")
         cloud = replace(
             cloud,
             key_id=self.key_id or cloud.key_id,

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import base64
+import contextlib
 import ipaddress
 import json
 from datetime import datetime
@@ -149,15 +150,21 @@ class OpenStack:
 
     def types(self, names: tuple[str, ...]) -> tuple[InstanceType, ...]:
         flavors = self._flavors()
+        diskless = [name for name in names if name in flavors and not flavors[name]["disk"]]
+        volume_type = self._default_volume_type(diskless[0]) if diskless else ""
         return tuple(
-            InstanceType(name=name, vcpus=f["vcpus"], memory_mib=f["ram"], root_gib=f["disk"])
+            InstanceType(
+                name=name,
+                vcpus=f["vcpus"],
+                memory_mib=f["ram"],
+                root_gib=f["disk"] or None,
+                disk_type="" if f["disk"] else volume_type,
+            )
             for name in names
             if (f := flavors.get(name))
         )
 
     def create(self, new: NewInstance) -> str:
-        if len(new.disks_gib) > 1:
-            raise CloudRefused("a VM at OpenStack has only the root disk of its flavor")
         if len({frozenset(nic.groups) for nic in new.nics}) > 1:
             raise CloudRefused(
                 "Nova applies the same security groups to all NICs; map all of the VM's networks "
@@ -165,9 +172,11 @@ class OpenStack:
             )
         if (flavor := self._flavors().get(new.type)) is None:
             raise CloudRefused(f"the flavor {new.type} does not exist")
+        if flavor["disk"] and len(new.disks_gib) > 1:
+            raise CloudRefused(f"a VM with the flavor {new.type} has only that flavor's disk")
         server = {
             "name": new.name,
-            "imageRef": new.image,
+            **({"imageRef": new.image} if flavor["disk"] else _new_volumes(new)),
             "flavorRef": flavor["id"],
             "metadata": {TAG: new.tag},
             "networks": [{"uuid": nic.network} for nic in new.nics] or "none",
@@ -200,12 +209,14 @@ class OpenStack:
         if tag is not None:
             self._call("PUT", path, {"meta": {TAG: tag}})
         elif (server := self._get("server", instance_id)) and TAG in server["metadata"]:
+            self._untag_volumes(server)
             self._call("DELETE", path)
 
     def delete(self, instance_id: str) -> None:
         # Deleting a soft-deleted server again would postpone its reclaim.
         server = self._get("server", instance_id)
         if server is not None and server["status"] != "SOFT_DELETED":
+            self._tag_volumes(server)
             self._by_id("DELETE", "server", instance_id, _COMPUTE)
 
     def delete_disk(self, disk_id: str) -> None:
@@ -217,6 +228,35 @@ class OpenStack:
         body = {"os-getConsoleOutput": {"length": SERIAL_LINES}}
         output = self._call("POST", f"/servers/{instance_id}/action", body)["output"]
         return str(output or "").encode(errors="replace")
+
+    def _default_volume_type(self, flavor: str) -> str:
+        """Without Cinder, volumes could neither be priced nor their deletion be confirmed."""
+        try:
+            return str(self._call("GET", "/types/default", service=_VOLUMES)["volume_type"]["name"])
+        except CloudRefused as error:
+            if isinstance(error, _Refused) and error.not_found:
+                return ""
+            raise CloudRefused(
+                f"the flavor {flavor} has no disk, so its VMs need volumes: {error}"
+            ) from None
+
+    def _tag_volumes(self, server: Json) -> None:
+        """Tag the volumes that go with a server that boots from one: Nova may leave them behind,
+        and it creates them without metadata.
+        """
+        tag = server["metadata"].get(TAG)
+        for volume in _attached(server) if tag and not server.get("image") else ():
+            if volume.get("delete_on_termination"):
+                path = f"/volumes/{quote(volume['id'], safe='')}/metadata/{TAG}"
+                with contextlib.suppress(CloudRefused):
+                    self._call("PUT", path, {"meta": {TAG: tag}}, _VOLUMES)
+
+    def _untag_volumes(self, server: Json) -> None:
+        for attached in () if server.get("image") else _attached(server):
+            with contextlib.suppress(CloudRefused):
+                volume = self.disk(quote(attached["id"], safe=""))
+                if volume is not None and volume.tag == server["metadata"][TAG]:
+                    self._call("DELETE", f"/volumes/{volume.id}/metadata/{TAG}", service=_VOLUMES)
 
     def _described(self, servers: list[Json]) -> tuple[Instance, ...]:
         volumes: list[Json] = []
@@ -375,7 +415,10 @@ def _check_microversion(reply: Reply) -> None:
 
 def _parsed(reply: Reply, method: str) -> Json:
     """Return the body of a success, or raise the error. Pages of proxies prove nothing."""
-    if reply.status in (202, 204) and method != "GET" and not reply.body.startswith(b"{"):
+    is_accepted = reply.status in (202, 204) and method != "GET"
+    # Cinder confirms the deletion of metadata with an empty 200.
+    is_deleted = (method, reply.status, reply.body) == ("DELETE", 200, b"")
+    if (is_accepted or is_deleted) and not reply.body.startswith(b"{"):
         return {}
     try:
         document = dict(json.loads(reply.body))
@@ -389,6 +432,21 @@ def _parsed(reply: Reply, method: str) -> Json:
     if reply.status >= 500 or reply.status == 408:
         raise CloudUnreachable(public_message(f"HTTP {reply.status}", message))
     raise _Refused(reply.status, name, message)
+
+
+def _new_volumes(new: NewInstance) -> Json:
+    """Return the part of a creation that makes each disk a volume; the first has the image."""
+    volumes: list[Json] = [
+        {
+            "source_type": "blank",
+            "destination_type": "volume",
+            "volume_size": size_gib,
+            "delete_on_termination": True,
+        }
+        for size_gib in new.disks_gib
+    ]
+    volumes[0] |= {"source_type": "image", "uuid": new.image, "boot_index": 0}
+    return {"block_device_mapping_v2": volumes}
 
 
 def _attached(server: Json) -> list[Json]:

@@ -466,3 +466,21 @@ def test_user_data_keeps_each_text_whole_and_is_compressed_when_needed() -> None
         '#cloud-config\n{"hostname": "web", "ssh_authorized_keys": ["k"]}\n',
     ]
     assert gzip.decompress(user_data_of(seed, 100)) == data
+
+
+async def test_diskless_openstack_flavor_is_mapped_only_after_the_upgrade(
+    world: CloudWorld,
+) -> None:
+    """A leader of 0.7 would create its servers without a volume."""
+    body = {"flavors": {"m.small": "t3.small"}}
+    await reprice(world, "openstack", REVIEW_LEVEL - 1)
+    (cloud,) = world.state.all_of(Cloud)
+    old = replace(cloud.record.flavors["m.small"], root_gib=0)
+    world.state.put(replace(cloud.record, flavors={"m.small": old}), cloud.revision)
+
+    assert "map it again" in str(await world.create("web", 422))
+    assert (await world.call("PATCH clouds/amazon", body, 409))["code"] == "upgrade_unfinished"
+    (cluster,) = world.state.all_of(Cluster)
+    world.state.put(replace(cluster.record, schema_level=REVIEW_LEVEL), cluster.revision)
+    await world.call("PATCH clouds/amazon", body)
+    assert "gp3 disks at amazon: no price" in str(await world.create("web", 422))
