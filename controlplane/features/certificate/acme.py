@@ -25,6 +25,10 @@ T = TypeVar("T")
 
 # A CA behind a load balancer refuses a few percent of its own nonces.
 NONCE_ATTEMPTS = 10
+# A CA's replicas may not know a new object yet: the waits before a 404 is believed.
+NOT_FOUND_WAITS_S = (1, 2, 4, 8)
+# A finalized order counts against the CA's limits, so only every fifth failure drops it.
+FINALIZED_ATTEMPTS = 5
 POLL_S = 1.0
 POLL_MAX_S = 30.0
 # The longest window of Let's Encrypt's rate limits.
@@ -73,7 +77,10 @@ def thumbprint(account_key: bytes) -> str:
 
 
 class AcmeClient:
-    """One attempt, which begins with ``log_in``. All methods raise AcmeFailed."""
+    """One attempt, which begins with ``log_in``. All methods raise AcmeFailed.
+
+    ``challenge_error`` is the reason of a failed validation that the CA still retries.
+    """
 
     _directory: _Directory
 
@@ -87,6 +94,8 @@ class AcmeClient:
         self._identity: dict[str, Any] = {"jwk": _jwk(account_key)}
         self._nonce = ""
         self._answered: set[str] = set()
+        self._is_finalized = False
+        self.challenge_error = ""
 
     async def log_in(self) -> None:
         """Create the account, or find the one that has this key."""
@@ -109,11 +118,13 @@ class AcmeClient:
         while True:
             response = await self._post(url)
             order = _decode(response, _Order)
+            self._is_finalized |= order.status in ("processing", "valid")
             if order.status == "valid" and order.certificate:
                 return (await self._post(order.certificate)).body.decode("ascii", "replace")
-            if order.status == "ready":
+            if order.status == "ready" and not self._is_finalized:
                 await self._post(order.finalize, {"csr": _signing_request(self._acme.host, key)})
-            elif order.status != "processing":
+                self._is_finalized = True
+            elif order.status not in ("ready", "processing"):
                 for authorization in order.authorizations:
                     await self._authorize(authorization)
                 if order.status != "pending":
@@ -122,20 +133,26 @@ class AcmeClient:
 
     async def _authorize(self, url: str) -> None:
         authorization = _decode(await self._post(url), _Authorization)
+        self.challenge_error = ""
         if authorization.status == "valid":
             return
         offered = {challenge.type: challenge for challenge in authorization.challenges}
         challenge = offered.get("http-01")
         if challenge is None:
             raise AcmeFailed("the CA does not offer the challenge http-01: upload a certificate")
+        failure = (
+            f"the CA could not validate {self._acme.host}, whose port 80 must lead to the "
+            f"replicas: {challenge.error or authorization.status}"
+        )
         if authorization.status != "pending":
-            raise AcmeFailed(
-                f"the CA could not validate {self._acme.host}, whose port 80 must lead to the "
-                f"replicas: {challenge.error or authorization.status}"
-            )
+            raise AcmeFailed(failure)
         if challenge.status == "pending" and url not in self._answered:
             self._answered.add(url)
             await self._post(challenge.url, {})
+        elif challenge.error is not None:
+            if challenge.status == "pending":  # smallstep's CA waits for another answer.
+                raise AcmeFailed(failure, is_transient=True)
+            self.challenge_error = failure
 
     async def _get(self, url: str) -> AcmeResponse:
         return self._checked(await self._transport.send(self._acme, url))
@@ -143,6 +160,15 @@ class AcmeClient:
     async def _post(self, url: str, payload: object = None) -> AcmeResponse:
         """Send a signed request; without a payload it only reads."""
         content = b"" if payload is None else msgspec.json.encode(payload)
+        response = await self._send_signed(url, content)
+        for wait_s in NOT_FOUND_WAITS_S:
+            if response.status != HTTPStatus.NOT_FOUND:
+                break
+            await asyncio.sleep(wait_s)
+            response = await self._send_signed(url, content)
+        return self._checked(response)
+
+    async def _send_signed(self, url: str, content: bytes) -> AcmeResponse:
         for _ in range(NONCE_ATTEMPTS):
             if not self._nonce:
                 self._nonce = _header(await self._get(self._directory.new_nonce), "replay-nonce")
@@ -153,15 +179,17 @@ class AcmeClient:
             self._nonce = response.headers.get("replay-nonce", "")
             if not _problem(response).type.endswith(":badNonce"):
                 break
-        return self._checked(response)
+        return response
 
     def _checked(self, response: AcmeResponse) -> AcmeResponse:
         status = response.status
         if status < HTTPStatus.MULTIPLE_CHOICES:
             return response
+        is_busy = status == HTTPStatus.TOO_MANY_REQUESTS or status >= HTTPStatus.BAD_GATEWAY
+        is_kept = self._is_finalized and (self._acme.failures + 1) % FINALIZED_ATTEMPTS != 0
         raise AcmeFailed(
             f"the ACME server responded with status {status}: {_problem(response)}",
-            is_transient=status == HTTPStatus.TOO_MANY_REQUESTS or status >= HTTPStatus.BAD_GATEWAY,
+            is_transient=is_busy or is_kept,
             retry_after_s=self._retry_after_s(response),
         )
 

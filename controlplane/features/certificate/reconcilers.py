@@ -85,7 +85,8 @@ class OrderCertificate:
                 chain = await client.complete_order(order.url, key)
             return validated(chain, key.decode(), acme.host, term.clock.now(), term.encryptor)
         except TimeoutError:
-            message = f"the CA did not complete the order in {ORDER_LIMIT_S:.0f} s"
+            late = f"the CA did not complete the order in {ORDER_LIMIT_S:.0f} s"
+            message = client.challenge_error or late
             # An order that is stuck for good is replaced.
             raise AcmeFailed(message, is_transient=acme.failures < len(BACKOFF_S)) from None
         except ValidationFailed as error:
