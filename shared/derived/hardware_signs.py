@@ -37,7 +37,7 @@ FAILING = {
 }
 WORN = {
     REALLOCATED_SECTORS: "reallocated sectors",
-    WEAR_PERCENT: "wear in percent",
+    WEAR_PERCENT: "wear percentage",
     CORRECTED_ERRORS: "corrected memory errors",
     MISSING_MEMBERS: "missing array members",
 }

@@ -16,8 +16,12 @@ NAMED_MAX = 10
 
 
 def named(kind: str, names: Collection[str]) -> str:
-    """Return the number of objects and the names of the first, for an error message."""
+    """Return the number of objects and the names of the first, for an error message.
+
+    ``kind`` is a plural that ends with an s.
+    """
     shown = sorted(names)[:NAMED_MAX]
+    kind = kind.removesuffix("s") if len(names) == 1 else kind
     return f"{len(names)} {kind} ({', '.join(shown)}{', …' if len(names) > len(shown) else ''})"
 
 

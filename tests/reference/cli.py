@@ -41,6 +41,8 @@ novacron login --endpoint https://10.0.0.1:8443 --ca ca.crt --token-file admin.t
 novacron vm ls
 ```
 
+Sizes are binary, as in QEMU: `4G`, `4GB` and `4GiB` are the same.
+
 With single sign-on (SSO), a user and a CI job log in like this:
 
 ```sh

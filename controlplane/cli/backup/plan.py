@@ -14,6 +14,7 @@ from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.core.invocation import (
     Invocation,
     KeyValue,
+    TimeOfDay,
     Weekdays,
     Whole,
     merge_days,
@@ -68,6 +69,7 @@ def _plan_options(function: Function) -> Function:
         ),
         click.option(
             "--at",
+            type=TimeOfDay(),
             metavar="HH:MM",
             multiple=True,
             help="Time of day; repeatable.  [new plans: 01:00]",

@@ -251,6 +251,15 @@ def merge_days(_: click.Context, __: click.Parameter, lists: tuple[str, ...]) ->
     return tuple(dict.fromkeys(day for days in lists for day in days.split(",")))
 
 
+class TimeOfDay(click.ParamType[str]):
+    """``HH:MM``; the hour may have one digit. The API checks the rest."""
+
+    name = "time"
+
+    def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> str:
+        return f"0{value}" if str(value).find(":") == 1 else str(value)
+
+
 class KeyValue(click.ParamType[tuple[str, str]]):
     """``KEY=VALUE``."""
 

@@ -16,6 +16,7 @@ from controlplane.cli.core.invocation import (
     DAYS,
     Invocation,
     KeyValue,
+    TimeOfDay,
     Weekdays,
     Whole,
     merge_days,
@@ -29,7 +30,7 @@ from controlplane.cli.core.output import Format, Table
 from sdk.views.schedule import SchedulePlan, ScheduleView
 
 _SCHEDULES = "schedules"
-_TIME = {"metavar": "HH:MM"}
+_TIME = {"type": TimeOfDay(), "metavar": "HH:MM"}
 # By field: its option, help text and other arguments.
 _OPTIONS: dict[str, tuple[str, str, dict[str, Any]]] = {
     "labels": (

@@ -38,9 +38,9 @@ _SIZES = frozenset({"/spec/vcpus", "/spec/memory_mib"})
 ROOT_DISK = "root"
 
 HUGEPAGES_MIB = {"2M": 2, "1G": 1024}
-_MIB_OF = {"kib": Fraction(1, 1024), "mib": Fraction(1), "gib": Fraction(1024)}
-_MIB_OF |= {"tib": Fraction(1024**2)}
-_SIZE = re.compile(r"^([0-9]{1,12}(?:\.[0-9]{1,6})?)\s*([kmgt]ib)?\Z", re.IGNORECASE)
+# All units are binary, as in QEMU: 4G and 4GB are 4GiB.
+_MIB_OF = {"k": Fraction(1, 1024), "m": Fraction(1), "g": Fraction(1024), "t": Fraction(1024**2)}
+_SIZE = re.compile(r"^([0-9]{1,12}(?:\.[0-9]{1,6})?)\s*([kmgt]i?b?)?\Z", re.IGNORECASE)
 _NIC_GROUPS = re.compile(r"^/spec/nics/[0-9]+/groups")
 _OPTION_OF_POINTER = {
     "/name": "NAME",
@@ -404,7 +404,7 @@ def parse_size(text: str, unit: str) -> int:
     if match is None:
         raise ValueError(f"{text!r} is not a size; write 512MiB or 2GiB, or a number of {unit}")
     number, given = match.groups()
-    exact = Fraction(number) * _MIB_OF[(given or unit).lower()] / _MIB_OF[unit.lower()]
+    exact = Fraction(number) * _MIB_OF[(given or unit)[0].lower()] / _MIB_OF[unit[0].lower()]
     if exact.denominator != 1:
         raise ValueError(f"{text!r} is not a whole number of {unit}")
     return int(exact)

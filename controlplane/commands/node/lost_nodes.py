@@ -147,7 +147,7 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
     if moving:
         raise StateConflict(
             f"the location of {named('VMs', moving)} from node {node.name!r} is not known yet: "
-            "wait for their migrations or the cluster restore to finish"
+            "wait for the migrations or the cluster restore to finish"
         )
     if following := [vm.name for vm in vms if _moves(vm, node) and follows_backup(vm)]:
         raise StateConflict(
@@ -165,8 +165,9 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
         )
     if starting := [vm.name for vm in vms if _is_to_restart(vm, node)]:
         raise StateConflict(
-            f"{named('VMs', starting)} of node {node.name!r} are waiting to restart on other "
-            "nodes: wait until they are running (novacron vm explain), or stop them"
+            f"{named('VMs', starting)} of node {node.name!r} "
+            f"{'is' if len(starting) == 1 else 'are'} waiting to restart on other nodes: wait "
+            "until each is running (novacron vm explain), or stop it"
         )
     if copied := [vm.name for vm in vms if _has_copies(transaction, vm, node)]:
         raise StateConflict(
@@ -188,8 +189,8 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
     protected = [vm.name for vm in vms if vm.protected and is_lost_with(vm, node)]
     if protected:
         raise StateConflict(
-            f"{named('VMs', protected)} would be deleted with node {node.name!r}, but have "
-            "deletion protection: unprotect them first (novacron vm unprotect)"
+            f"{named('VMs', protected)} would be deleted with node {node.name!r}, despite "
+            "deletion protection: remove that first (novacron vm unprotect)"
         )
     volumes = [
         volume.name
@@ -198,8 +199,8 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
     ]
     if volumes:
         raise StateConflict(
-            f"{named('volumes', volumes)} would be deleted with node {node.name!r}, but have "
-            "deletion protection: unprotect them first (novacron volume unprotect)"
+            f"{named('volumes', volumes)} would be deleted with node {node.name!r}, despite "
+            "deletion protection: remove that first (novacron volume unprotect)"
         )
 
 

@@ -164,8 +164,9 @@ def _bridge_faults(transaction: Transaction, group: SecurityGroup) -> Iterator[F
         if group.name in nic.groups and port.ovn is None
     }
     if names:
+        verb = "has" if len(names) == 1 else "have"
         message = (
-            f"a group can be a peer only in overlay networks, but {named('VMs', names)} have "
+            f"a group can be a peer only in overlay networks, but {named('VMs', names)} {verb} "
             f"{group.name!r} on a bridge or NAT network: specify a subnet instead"
         )
         is_inbound = any(rule.group for rule in group.inbound)

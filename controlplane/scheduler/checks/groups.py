@@ -51,10 +51,10 @@ def anti_affinity(
 
 def _repelled(group: str, members: int, label: str | None, node: NodeView) -> Reason:
     vms = "a VM" if members == 1 else f"{members} VMs"
-    where = "the node" if label is None else f"nodes with {label}={node.labels[label]}"
+    verb = "runs" if members == 1 else "run"
+    where = "here" if label is None else f"on nodes with {label}={node.labels[label]}"
     return Reason(
-        ReasonCode.ANTI_AFFINITY,
-        f"{vms} of group {group} on {where}, from which the VM must be kept apart",
+        ReasonCode.ANTI_AFFINITY, f"anti-affinity: {vms} of group {group} already {verb} {where}"
     )
 
 

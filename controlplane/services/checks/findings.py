@@ -219,7 +219,7 @@ async def _losses(context: Context, principal: Principal) -> list[Issue]:
             kind="node",
             id=loss.node.id,
             name=loss.node.name,
-            detail="the other nodes lack the capacity to restart all of its VMs",
+            detail="after a node failure, the other nodes could not restart all VMs",
             own=f": {counted(count, 'VM')} could not restart",
             remedy="add a node, or stop VMs: see novacron capacity show",
         )

@@ -144,7 +144,7 @@ def _warnings(
     known = {name for c in consumers for name in recorded_files(c.record, pool.name)}
     if used := known.intersection(file.name for file in orphans):
         yield (
-            f"{named('files', used)} belong to disks on other nodes: if the nodes have the same "
+            f"disks on other nodes use {named('files', used)}: if the nodes have the same "
             "directory, as on NFS, deleting these files destroys the disks"
         )
 

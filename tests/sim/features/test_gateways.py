@@ -254,8 +254,8 @@ def test_drain_of_the_only_gateway_does_what_its_plan_says(other: str) -> None:
         ended = await bench.ended(await drain_node(context, ADMIN, only, DrainOrder()))
         await asyncio.sleep(2)
         if other == "none":
-            assert "the only gateway of 1 routers (edge)" in planned
-            assert ended.notes == (f"{only} is still the gateway of 1 routers (edge)",)
+            assert "the only gateway of 1 router (edge)" in planned
+            assert ended.notes == (f"{only} is still the gateway of 1 router (edge)",)
         else:
             assert ("(edge) moves first" in planned, ended.notes) == (True, ())
         assert bench.gateways == [only if other == "none" else bench.second.name]

@@ -281,7 +281,7 @@ def test_the_node_with_the_copies_is_not_removed_while_the_own_disks_are_missing
             own.boot()
             await asyncio.sleep(60)
             await stop(bench)
-            with pytest.raises(StateConflict, match="may be the only remaining data of 1 VMs"):
+            with pytest.raises(StateConflict, match="may be the only remaining data of 1 VM "):
                 await bench.cluster.context().execute(removal)
 
     run(story)

@@ -112,7 +112,7 @@ def test_router_leaves_a_gateway_whose_uplink_is_dead(cluster: RouterCluster) ->
 def test_drain_moves_the_gateway_and_its_plan_says_so(cluster: RouterCluster) -> None:
     cluster.use_gateway("n3")
     (note,) = cluster.api.plan_drain("n3").notes
-    assert "The gateway of 1 routers (edge) moves first" in note
+    assert "The gateway of 1 router (edge) moves first" in note
     with cluster.pinging(WEB_2) as longest_gap_s:
         # Its guests are tied to it, so the drain fails once the gateway has moved.
         cluster.api.wait(cluster.api.drain("n3"))

@@ -185,7 +185,7 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
         )
         transaction.put(replace(self.seed, created_at=transaction.now))
         transaction.event("vm.created", vm.id, self.by, tenant=vm.tenant, name=vm.name)
-        note = f"the limit does not fully count {named('VMs', unpriced)}, which lack prices"
+        note = f"the limit does not fully count {named('VMs', unpriced)}, for lack of prices"
         return _open(transaction, CREATE, vm, self.by, *([note] if unpriced else []))
 
     def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:

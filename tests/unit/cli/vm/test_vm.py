@@ -415,13 +415,18 @@ def test_logs_are_bytes_as_the_guest_wrote_them(cli: Cli, api: FakeApi) -> None:
         ("1024KiB", "MiB", 1),
         ("1TiB", "GiB", 1024),
         ("2048MiB", "GiB", 2),
+        ("4G", "MiB", 4096),
+        ("512m", "MiB", 512),
+        ("1T", "GiB", 1024),
+        ("2Gi", "MiB", 2048),
+        ("40GB", "GiB", 40),
     ],
 )
 def test_sizes_are_parsed_with_their_unit(text: str, unit: str, size: int) -> None:
     assert parse_size(text, unit) == size
 
 
-@pytest.mark.parametrize("text", ["", "2GB", "-1", "1.5", "1e3", "GiB", "1KiB", "٣"])
+@pytest.mark.parametrize("text", ["", "2B", "2GBi", "-1", "1.5", "1e3", "GiB", "1KiB", "٣"])
 def test_invalid_size_is_refused(text: str) -> None:
     with pytest.raises(ValueError, match=r"size|whole number"):
         parse_size(text, "MiB")

@@ -208,7 +208,7 @@ async def test_warning_for_an_orphan_that_may_be_the_disk_of_a_vm_on_another_nod
 
     world.pools.files["n2"].append(root)  # an NFS share that is not declared as shared
     (warning,) = (await world.call("GET pools/default/contents"))["warnings"]
-    assert f"({root.name}) belong to disks on other nodes" in warning
+    assert f"disks on other nodes use 1 file ({root.name})" in warning
 
 
 @pytest.mark.parametrize("is_adopted", [True, False])

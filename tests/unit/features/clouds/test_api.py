@@ -337,7 +337,7 @@ async def test_what_has_no_price_is_not_created_and_is_never_free(world: CloudWo
     vm = await world.adopt("odd", "t3.medium", ())
     price = await world.call("GET vms/odd/cloud-price")
     assert (price["running"], price["unpriced"]) == (None, ["instance type t3.medium at amazon"])
-    assert "does not fully count 1 VMs (odd)" in (await world.create("web"))["notes"][0]
+    assert "does not fully count 1 VM (odd)" in (await world.create("web"))["notes"][0]
     later = {"name": "later", "cloud": "amazon", "first_month": "2026-12", "address_month": "1"}
     assert await world.errors(
         "POST price-lists", {**later, "currency": "EUR", "vcpu_hour": "1"}
@@ -423,7 +423,7 @@ async def test_adoption_makes_a_protected_vm_without_quota_or_a_node(world: Clou
     (row,) = (await world.call("GET vms?view=row", **{"x-novacron-tenant": "web"}))["items"]
     assert (row["cloud"], row["phase"], row["power"]) == ("amazon", "Running", "running")
     assert world.state.vm_ids_to_place() == []
-    assert "still has 1 VMs" in (await world.call("DELETE clouds/amazon", None, 409))["detail"]
+    assert "still has 1 VM " in (await world.call("DELETE clouds/amazon", None, 409))["detail"]
     for found, why in (
         (world.cloud.machines[vm.cloud.id], "already VM my-shop-old"),
         (world.cloud.add("a", tags={TAG: "cluster-other/vm-1"}), "another cluster manages it"),

@@ -57,7 +57,7 @@ async def test_existing_network_skips_a_range_that_no_vm_uses(world: RoutingApiW
     await world.create("a", "lan")
     body = {"name": "x", "uplink": "wan", "subnet": "10.9.0.0/24", "last": "10.9.0.9"}
     faults = await world.faults("POST networks", body | {"first": "10.9.0.2"}, by="default")
-    assert "1 VMs (a)" in faults["/first"]
+    assert "1 VM (a)" in faults["/first"]
 
     made = await world.call("POST networks", body | {"first": "10.9.0.3"}, by="default")
 

@@ -252,7 +252,7 @@ def test_missed_time_is_made_up_until_the_opposite_one(office):
 
 
 def test_time_without_an_opposite_never_gets_one_and_lapses(office):
-    office.does("schedule create morning --label env=dev --start 07:00")
+    office.does("schedule create morning --label env=dev --start 7:00")
     assert "none shuts these down" in office.stderr
     assert office.at("00:00", 2) == office.at("07:00", 2) == office.at("00:00", 3) == []
     office.does("schedule create evening --label env=dev --shutdown 19:00")

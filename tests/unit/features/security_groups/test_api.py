@@ -118,7 +118,7 @@ async def test_group_in_use_cannot_be_deleted(world: RoutingApiWorld) -> None:
     await world.group("web", "any@web")
     await world.group("db", "tcp:5432@web")
     await world.member("a", "web")
-    assert "1 VMs (a) and 1 other groups (db)" in await world.conflict("DELETE security-groups/web")
+    assert "1 VM (a) and 1 other group (db)" in await world.conflict("DELETE security-groups/web")
 
     await world.call("DELETE security-groups/db")
     await world.call("PATCH vms/a/nics/app", {})
@@ -134,7 +134,7 @@ async def test_groups_are_no_peers_on_a_bridge(world: RoutingApiWorld) -> None:
     body["spec"]["nics"][0]["groups"] = ["web"]
     await world.call("POST vms", body)
     faults = await world.faults("PATCH security-groups/web", {"add_out": ["any@web"]})
-    assert "1 VMs (a) have 'web' on a bridge" in faults["/allow_out"]
+    assert "1 VM (a) has 'web' on a bridge" in faults["/allow_out"]
 
 
 async def test_running_vm_gets_no_group_that_its_node_cannot_enforce(

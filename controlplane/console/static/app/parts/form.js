@@ -192,6 +192,11 @@ export function numberOf(text) {
   return `${text ?? ""}`.trim() === "" ? undefined : Number(text);
 }
 
+/** Return a time of day as the API takes it: 7:00 becomes 07:00. @param {string} text */
+export function timeOf(text) {
+  return text.trim().replace(/^\d:/, "0$&");
+}
+
 /** Return labels out of lines or words such as tier=gold. @param {string | undefined} text */
 export function labelsOf(text) {
   const words = (text ?? "").split(/[\s,]+/).filter(Boolean);

@@ -54,7 +54,7 @@ def test_another_machine_is_refused_until_the_old_one_is_proven_off(world):
     other = as_n1(world, boot_id="boot-9", generations={vm_id: 7, "vm-other": 1})
     refusal = world.refused(other)
     assert isinstance(refusal, Conflict)
-    assert "may still run 1 VMs (db)" in str(refusal)
+    assert "may still run 1 VM (db)" in str(refusal)
     assert "novacron node confirm-off n1" in str(refusal)
     world.apply(ConfirmOff(node_id=world.node_id, by=USER))
     assert world.apply(other) == APPROVED
@@ -103,7 +103,7 @@ def test_after_a_restore_a_node_may_run_what_the_backup_does_not_know(world):
 
 def test_a_copied_certificate_without_the_agents_state_is_refused_as_well(world):
     world.running("db")
-    with pytest.raises(Conflict, match=r"may still run 1 VMs \(db\)"):
+    with pytest.raises(Conflict, match=r"may still run 1 VM \(db\)"):
         world.join("n1", boot_id="boot-9", has_state=False)
     assert world.node().boot_id == "boot-1"
     world.join("n1", boot_id="boot-1", has_state=False)

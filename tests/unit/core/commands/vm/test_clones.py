@@ -95,7 +95,7 @@ async def test_clone_is_refused_on_a_node_that_anti_affinity_rules_out(cell: Cel
         rule = {"spec": {"placement": {"anti_affinity": [{"group": "web"}]}}}
         assert (await client.patch(VM, json=rule)).status_code == 200
 
-    assert "kept apart" in (await clone(cell, 409, destination="n1"))["detail"]
+    assert "anti-affinity: a VM of" in (await clone(cell, 409, destination="n1"))["detail"]
     assert (await clone(cell, 200, "?dry_run=true"))["vms"][0]["target_name"] == "n2"
 
 

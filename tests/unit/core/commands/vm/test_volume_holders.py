@@ -121,7 +121,7 @@ def test_a_node_does_not_go_with_the_only_files_of_a_volume(world: CoreWorld, vm
     removed(world, vm_id)
     refusal = world.refused(RemoveNode(node_id=world.node_id, by=USER))
     assert isinstance(refusal, StateConflict)
-    assert "1 volumes (data)" in str(refusal)
+    assert "1 volume (data)" in str(refusal)
     world.apply(DeleteVolume(volume_id=volume_id, by=USER))
     world.apply(RemoveNode(node_id=world.node_id, by=USER))
     assert volume_id not in world.state.volumes, "it went with the machine"

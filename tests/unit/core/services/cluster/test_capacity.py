@@ -166,7 +166,7 @@ async def test_a_missing_spare_node_is_a_finding_where_there_is_a_rule(world: Wo
     (finding,) = await found()
     assert finding["count"] == 3
     assert finding["detail"] == (
-        "the other nodes lack the capacity to restart all of its VMs (n1, n2, n3)"
+        "after a node failure, the other nodes could not restart all VMs (n1, n2, n3)"
     )
 
 

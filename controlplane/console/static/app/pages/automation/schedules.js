@@ -7,7 +7,7 @@ import { useRead } from "../../core/read.js";
 import { vmPath } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
-import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
+import { choices, labelsOf, numberOf, openForm, timeOf } from "../../parts/form.js";
 import { Band, Facts, ProblemBand } from "../../parts/page.js";
 import { editable, textColumn, WIDE_PX } from "../networks/details.js";
 
@@ -252,7 +252,7 @@ function valuesOf(schedule) {
 /** @param {Values} values @returns {Values} */
 function patchOf(values) {
   const labels = labelsOf(values.labels);
-  const time = (/** @type {string} */ name) => values[name]?.trim() || undefined;
+  const time = (/** @type {string} */ name) => timeOf(values[name] ?? "") || undefined;
   const minutes = numberOf(values.every);
   /** @type {Values} */
   const byKind = {

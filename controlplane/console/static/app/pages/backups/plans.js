@@ -7,7 +7,7 @@ import { forbidden } from "../../core/session.js";
 import { table } from "../../core/store.js";
 import { Badge, Labels } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
-import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
+import { choices, labelsOf, numberOf, openForm, timeOf } from "../../parts/form.js";
 import { listing } from "../../parts/listing.js";
 import { attempt } from "../../parts/notices.js";
 import { ask, openMenu } from "../../parts/overlay.js";
@@ -216,7 +216,10 @@ function orderOf(values) {
     targets: values.targets ?? [],
     labels: labelsOf(values.labels),
     schedule: {
-      at: (values.at ?? "").split(/[\s,]+/).filter(Boolean),
+      at: (values.at ?? "")
+        .split(/[\s,]+/)
+        .filter(Boolean)
+        .map(timeOf),
       days: values.days ?? [],
       timezone: (values.timezone ?? "").trim(),
     },

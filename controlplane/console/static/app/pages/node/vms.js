@@ -3,6 +3,7 @@
 import { h } from "../../../vendor/ui.js";
 import { tenant } from "../../core/api.js";
 import { slowNow } from "../../core/clock.js";
+import { counted } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { place, setQuery } from "../../core/router.js";
 import { healthTenant, me } from "../../core/session.js";
@@ -60,7 +61,7 @@ export function NodeVms({ row }) {
       Empty,
       {},
       hidden > 0
-        ? `Its ${hidden} VMs belong to other tenants. Choose "all tenants" above to see them.`
+        ? `Other tenants have ${counted(hidden, "VM")} here. Choose "all tenants" above.`
         : `No VMs on ${row.name}.`,
     );
   }
@@ -69,7 +70,7 @@ export function NodeVms({ row }) {
       h(
         "p",
         { class: "list-counts" },
-        `${hidden} more belong to other tenants, or have just migrated.`,
+        `Not shown: ${counted(hidden, "VM")} of other tenants, or just migrated.`,
       ),
     h(
       "div",
