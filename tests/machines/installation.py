@@ -7,6 +7,7 @@ or dependencies change; `sources.py` copies changed Python modules to running ma
 
 from __future__ import annotations
 
+import shlex
 import time
 import tomllib
 from collections.abc import Iterator
@@ -35,6 +36,7 @@ from tests.machines.emulator import (
 )
 from tests.machines.slot import Slot
 from tests.machines.sources import copy_sources
+from tests.release.package import install_command
 
 # All else has the roles' defaults.
 SETTINGS: dict[str, object] = {
@@ -75,8 +77,8 @@ _MOUNT = """\
 mkdir root work
 mount -t overlay overlay -o lowerdir={debian}/root,upperdir=upper,workdir=work root
 """
-_README_STEPS = """\
-inside sh -c "cd /srv/package && apt install --yes ./novacron_*.deb"
+_README_STEPS = f"""\
+inside sh -c {shlex.quote(f"cd /srv/package && {install_command().removeprefix('sudo ')} --yes")}
 umount root/proc
 """
 _PACK = """\

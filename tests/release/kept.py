@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from tests.machine_cache import cached
-from tests.release import build, package, parts
+from tests.release import build, package, parts, wheel_licences
 from tests.release.parts import REPOSITORY
 
 
@@ -27,7 +27,8 @@ def put_package(dist: Path, source: Path = REPOSITORY) -> Path:
         package.build_package(entry, source)
 
     more = _files(source, ("standalone", "ansible", "packaging"))
-    built = cached("package", (*_recipe(source), Path(package.__file__), *more), fill)
+    builders = (Path(package.__file__), Path(wheel_licences.__file__))
+    built = cached("package", (*_recipe(source), *builders, *more), fill)
     dist.mkdir(exist_ok=True)
     return Path(shutil.copy(next(built.glob("*.deb")), dist))
 

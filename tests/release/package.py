@@ -9,6 +9,7 @@ Decision 19 explains the design.
 
 from __future__ import annotations
 
+import email.utils
 import gzip
 import hashlib
 import platform
@@ -17,10 +18,12 @@ import shutil
 import subprocess
 import sysconfig
 import tempfile
+from datetime import UTC, datetime
 from pathlib import Path
 
 from tests.release.build import archive_name, build_whole, pinned, pip
 from tests.release.parts import REPOSITORY, parts_of, version_of
+from tests.release.wheel_licences import bundled_wheels
 
 # Pre-Depends, so that a refused installation leaves none of them unconfigured. They have no upper
 # limit, or an upgrade of Debian would remove the package.
@@ -46,7 +49,15 @@ FILES = {
     "completion.fish": "usr/share/fish/vendor_completions.d/novacron.fish",
     "completion.zsh": "usr/share/zsh/vendor-completions/_novacron",
     "copyright": f"{DOC_DIR}/copyright",
+    "changelog": f"{DOC_DIR}/changelog.Debian.gz",
+    "novacron.1": "usr/share/man/man1/novacron.1.gz",
 }
+
+
+def install_command() -> str:
+    """Return the README's command that installs the package from the working directory."""
+    lines = (REPOSITORY / "README.md").read_text().splitlines()
+    return next(line for line in lines if line.startswith("sudo apt install ./novacron_"))
 
 
 def debian_release() -> str:
@@ -134,12 +145,21 @@ def _add_templates(templates: Path, root: Path, version: str, debian: str) -> No
         "RECOMMENDS": ", ".join(f"{name} | {unless}" for name in RECOMMENDS),
         "PROTECTED": " ".join((*DEPENDS, *RECOMMENDS)),
         "SIZE_KIB": str(sum(path.stat().st_size for path in root.rglob("*")) // 1024),
+        "WHEELS": "\n".join(f"  {line}" for line in bundled_wheels(root / "usr/lib/novacron")),
+        "DATE": _last_release_date(root / DOC_DIR / "NEWS.gz"),
         "COMMON": (templates / "common.sh").read_text().strip(),
     }
     for name, target in FILES.items():
         text = re.sub("@([A-Z_]+)@", lambda key: values[key[1]], (templates / name).read_text())
         (root / target).parent.mkdir(parents=True, exist_ok=True)
-        (root / target).write_text(text)
+        data = gzip.compress(text.encode(), mtime=0) if target.endswith(".gz") else text.encode()
+        (root / target).write_bytes(data)
+
+
+def _last_release_date(news: Path) -> str:
+    """Return the changelog's newest date: nothing of the present time gets into the package."""
+    days = re.findall(r"(?m)^## \S+ - (\S+)$", gzip.decompress(news.read_bytes()).decode())
+    return email.utils.format_datetime(datetime.fromisoformat(max(days)).replace(tzinfo=UTC))
 
 
 def _run(*words: str) -> None:

@@ -5,7 +5,9 @@ Most tests use the real control files and scripts around a tiny wheel, which ins
 
 from __future__ import annotations
 
+import gzip
 import os
+import subprocess
 import tarfile
 import tempfile
 import zipfile
@@ -18,7 +20,7 @@ from shared.version import VERSION
 from tests.release.build import pinned
 from tests.release.chroot import SUITES, Chroot, debian_chroot
 from tests.release.kept import put_package
-from tests.release.package import assemble, debian_release
+from tests.release.package import assemble, debian_release, install_command
 
 pytestmark = pytest.mark.skipif(os.geteuid() != 0, reason="chroot needs root")
 
@@ -77,7 +79,8 @@ def _write_data(data: Path, version: str, build: str) -> None:
     with zipfile.ZipFile(wheel := extra / "wheels/boto3-1-py3-none-any.whl", "w") as files:
         files.writestr("boto3.py", "")
         files.writestr(
-            "boto3-1.dist-info/METADATA", "Metadata-Version: 2.1\nName: boto3\nVersion: 1"
+            "boto3-1.dist-info/METADATA",
+            "Metadata-Version: 2.1\nName: boto3\nVersion: 1\nLicense: MIT",
         )
         files.writestr("boto3-1.dist-info/WHEEL", "Wheel-Version: 1.0\nRoot-Is-Purelib: true")
         files.writestr("boto3-1.dist-info/RECORD", "")
@@ -140,13 +143,33 @@ def test_other_release_is_refused_and_no_package_changes(
 
 
 @pytest.mark.long
-def test_apt_brings_a_node_s_packages_but_no_compiler(system: Chroot, packages: Packages) -> None:
-    plan = system.run(f"apt-get install --simulate {packages.get('1.0')}")
+def test_readme_s_command_brings_a_node_s_packages_but_no_compiler_or_desktop(
+    system: Chroot, packages: Packages
+) -> None:
+    directory = Path(packages.get("1.0")).parent
+    simulation = f"cd {directory}; {install_command().removeprefix('sudo ')} --simulate"
+    plan = system.run(simulation)
     for name in ("libvirt-daemon-system", "qemu-system-x86", "etcd-server", "borgbackup"):
         assert f"Inst {name} " in plan
-    assert "Inst gcc " not in plan
+    for name in ("gcc ", "qemu-system-gui ", "libgtk", "libavcodec"):
+        assert f"Inst {name}" not in plan
     # Otherwise etcd starts before our preset exists.
     assert plan.index("Inst novacron ") < plan.index("Conf etcd-server ")
+
+    _install_stand_in(system, "gstreamer1.0-libav")
+    assert "Remv " not in system.run(simulation)
+
+
+def test_package_has_a_changelog_a_manual_page_and_its_wheels_licences(
+    packages: Packages, tmp_path: Path
+) -> None:
+    (package,) = packages.directory.glob(packages.get("1.0").removeprefix("/mnt/"))
+    subprocess.run(("dpkg-deb", "--extract", package, tmp_path), check=True)
+    share = tmp_path / "usr/share"
+    changelog = gzip.decompress((share / "doc/novacron/changelog.Debian.gz").read_bytes())
+    assert changelog.startswith(f"novacron (1.0-1+deb{packages.debian}) ".encode())
+    assert b'"NovaCron 1.0"' in gzip.decompress((share / "man/man1/novacron.1.gz").read_bytes())
+    assert (share / "doc/novacron/copyright").read_text().endswith(":\n\n  boto3 1: MIT\n")
 
 
 @pytest.mark.parametrize("existed", [False, True])

@@ -32,13 +32,12 @@ novacron image catalog mirror http://127.0.0.1:8000 --internal
 _IMAGE = Path(
     "/srv/images/cloud.debian.org/images/cloud/trixie/latest/debian-13-generic-amd64.qcow2"
 )
-# With the recommended packages, as users get them, except for sound and video.
+# With the recommended packages, as Debian's mirrors have them.
 _DOWNLOAD = f"""\
 mkdir /mnt/partial
 apt-get update
 apt-get install --yes --download-only --install-recommends -o Dir::Cache::Archives=/mnt \\
-    {" ".join((*DEPENDS, *RECOMMENDS))} \\
-    qemu-system-gui- gstreamer1.0-libav- gstreamer1.0-plugins-good-
+    {" ".join((*DEPENDS, *RECOMMENDS))}
 cd /mnt
 {INDEX_SCRIPT}
 """

@@ -33,13 +33,14 @@ from tests.lab.guests.numbered_blocks import FIRST_MIB
 from tests.lab.layout import REPOSITORY, LabError
 from tests.machine_cache import cached
 from tests.machines.guests import Guest
+from tests.release.package import install_command
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 NEWER = f"{VERSION.rpartition('.')[0]}.99"
 # apt installs over 200 packages, on a machine that may be busy.
 LIMIT_S = 1_200.0
-INSTALL = "sudo apt install ./novacron_*.deb"
+INSTALL = install_command()
 PARTS = ("controlplane", "agent", "vault")
 WRITE = f"dd if=/dev/urandom of=/dev/vda bs=1M seek={FIRST_MIB} count=1 conv=fsync"
 READ = f"dd if=/dev/vda of=/part bs=1M skip={FIRST_MIB} count=1 iflag=direct; md5sum </part"
@@ -92,6 +93,7 @@ class Story:
         assert self._processes() == []
         assert self._server.attempt("systemctl is-enabled etcd").stdout == "disabled\n"
         assert self._server.attempt("command -v gcc cc").stdout == ""
+        assert "libgtk" not in self._server.run("dpkg --get-selections")
         self._run("sudo novacron up --install")
         self._require_version(VERSION)
 
