@@ -45,8 +45,8 @@ def document(schema: Schema, *, is_request: bool) -> Schema:
     """Return a document with one operation, which takes or returns a list of ``Part``."""
     parts = {"type": "array", "items": {"$ref": "#/components/schemas/Part"}}
     message = {"content": {"application/json": {"schema": parts}}}
-    used = {"requestBody": message} if is_request else {"responses": {"200": message}}
-    operation = {"parameters": [], "responses": {}} | used
+    used: Schema = {"requestBody": message} if is_request else {"responses": {"200": message}}
+    operation: Schema = {"parameters": [], "responses": {}, **used}
     return {"paths": {"/parts": {"put": operation}}, "components": {"schemas": {"Part": schema}}}
 
 
