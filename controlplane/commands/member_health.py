@@ -1,6 +1,7 @@
-"""Records whether the members of VM groups are ready (docs/decisions/0069-vm-groups.md).
+"""Records whether the members of VM groups are ready, or have just been started again.
 
-FAILING is recorded only on evidence, because a member that stays so is deleted.
+FAILING is recorded only on evidence, because a member that stays so is deleted
+(docs/decisions/0069-vm-groups.md).
 """
 
 from __future__ import annotations
@@ -10,11 +11,14 @@ from datetime import timedelta
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
-from shared.derived.members import probe_of
-from shared.derived.vm_properties import attempt_generation
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from shared.derived.members import is_being_restored, probe_of
+from shared.derived.vm_properties import attempt_generation, is_deleted
+from shared.errors import UpgradeUnfinished
 from shared.messages.protocol import VmReport
 from shared.model import ObservedPower, Power, Vm
 from shared.parts.membership import Health
+from shared.records.vm_groups import VmGroup
 
 _FAILURE_CHARS_MAX = 200
 # A guest that has run this long since its last crash has had the time to answer its check.
@@ -83,3 +87,47 @@ def after_power_request(transaction: Transaction, vm: Vm) -> Vm:
     if vm.member is None:
         return vm
     return replace(vm, member=replace(vm.member, removal=None, since=transaction.now))
+
+
+def with_grace(transaction: Transaction, vm: Vm) -> Vm:
+    """Return a VM that is about to be written; with a grace period if the write lets it run.
+
+    Every such member gets one: whether it is surplus also depends on those that are started next.
+    """
+    before = None if vm.member is None else transaction.find(Vm, vm.id)
+    if before is None or _is_meant_to_run(before) or not _is_meant_to_run(vm):
+        return vm
+    return _begin_grace(transaction, vm)
+
+
+def after_start_request(transaction: Transaction, vm: Vm) -> Vm:
+    """Return a VM that somebody starts or resumes, also if its record never said otherwise.
+
+    Raises UpgradeUnfinished for a member that needs the grace period, and cannot get it yet.
+    """
+    if vm.member is None or has_level(transaction, REVIEW_LEVEL):
+        return _begin_grace(transaction, vm)
+    group = transaction.find(VmGroup, vm.member.group)
+    if group is None or group.keeps_vms or vm.protected:
+        return vm
+    others = sum(
+        other.id != vm.id and other.spec.power is Power.RUNNING and not is_deleted(other)
+        for other in transaction.members_of(group.id)
+    )
+    if others >= group.wanted or vm.member.version != group.current.number:
+        raise UpgradeUnfinished(
+            f"VM group {group.name!r} could delete {vm.name!r} with its disks as soon as it runs, "
+            "and has no grace period until the upgrade is finalized (novacron cluster "
+            f"finalize-upgrade): protect the VM first (novacron vm protect {vm.name})"
+        )
+    return vm
+
+
+def _is_meant_to_run(vm: Vm) -> bool:
+    return vm.spec.power is Power.RUNNING and not is_being_restored(vm)
+
+
+def _begin_grace(transaction: Transaction, vm: Vm) -> Vm:
+    if vm.member is None or not has_level(transaction, REVIEW_LEVEL):
+        return vm
+    return replace(vm, member=replace(vm.member, grace_since=transaction.now))

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.expiry import with_valid_expiry
+from controlplane.commands.member_health import with_grace
 from controlplane.commands.rebalance_journal import note_child_end
 from controlplane.commands.selftest_journal import note_failed_check
 from controlplane.commands.stop_proof import while_idle
@@ -234,7 +235,7 @@ def open_operation_id(transaction: Transaction, kind: str, vm: Vm) -> str | None
 
 def put_vm(transaction: Transaction, vm: Vm) -> None:
     """Write a VM and update its open operations; every change of a VM goes through here."""
-    vm = with_valid_expiry(transaction, while_idle(transaction, vm))
+    vm = with_valid_expiry(transaction, while_idle(transaction, with_grace(transaction, vm)))
     transaction.put(replace(vm, updated_at=transaction.now))
     for operation in transaction.operations_on(vm.id):
         if operation.saga is None and vm.cloud is None:

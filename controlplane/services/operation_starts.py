@@ -38,7 +38,7 @@ async def start_operation(context: Context, command: Command[str]) -> OperationV
 
 
 class MemberStarts(Struct, frozen=True):
-    """The port to VM groups: ``notes`` warns if a member is deleted once it runs again."""
+    """The port to VM groups: ``notes`` warns if a member may be deleted after its start."""
 
     notes: Callable[[Context, Vm], tuple[str, ...]]
 

@@ -50,6 +50,11 @@ def is_ready(vm: Vm) -> bool:
     )
 
 
+def is_being_restored(vm: Vm) -> bool:
+    # A guest that runs from its backup no longer has the claim of a restore.
+    return bool(vm.disks.lazy) or (vm.status.backup is not None and vm.status.backup.restores)
+
+
 def is_leaving(vm: Vm) -> bool:
     """Return whether a VM's group is removing it."""
     return vm.member is not None and vm.member.removal is not None

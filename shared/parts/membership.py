@@ -69,7 +69,8 @@ class Membership(Struct, frozen=True, kw_only=True, gc=False):
 
     ``health`` is the result of ``check`` since ``since``, and ``failure`` the reason for FAILING.
     ``was_ready``: this check has passed at least once. ``has_settled``: it has passed for a while
-    without a break. ``overdue``: that did not happen in the time allowed.
+    without a break. ``overdue``: that did not happen in the time allowed. ``grace_since``: a member
+    that was stopped, paused or being restored runs again since then, and is not deleted yet.
     """
 
     group: str
@@ -83,3 +84,4 @@ class Membership(Struct, frozen=True, kw_only=True, gc=False):
     has_settled: bool = False
     overdue: bool = False
     removal: Removal | None = None
+    grace_since: datetime | None = None

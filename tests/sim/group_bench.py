@@ -84,6 +84,7 @@ class GroupBench(Bench):
             vm
             for vm in self.members()
             if vm.spec.power is Power.RUNNING and not (vm.protected or vm.member.removal)
+            if vm.member.grace_since is None
             if vm.member.health is Health.READY or not vm.member.was_ready
             if vm.status.node is None or nodes[vm.status.node].state is NodeState.READY
             if vm.status.attempt is None or serves(vm) or not vm.member.was_ready
@@ -100,6 +101,8 @@ class GroupBench(Bench):
             yield f"{vm.name} is touched, although it is protected or no member"
         elif vm.spec.power is not Power.RUNNING and not (removal and removal.shut_down):
             yield f"{vm.name} is touched, although a person has stopped it"
+        elif vm.member.grace_since is not None:
+            yield f"{vm.name} is touched in its grace period"
         hung_s = true_time_s() - self.hung_since.get(vm.id, true_time_s())
         if "has failed" in cause and "crashed" not in cause and hung_s < 600:
             yield f"{vm.name} is replaced after failing for {hung_s:.0f} s"

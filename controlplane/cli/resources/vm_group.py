@@ -163,7 +163,8 @@ def _print_plan(output: Output, plan: VmGroupPlan, *, is_dry: bool) -> None:
         f"{verb} delete, with their disks: {', '.join(plan.removed)}": plan.removed,
         f"{verb} replace one at a time, {order} member first, and delete their disks: "
         f"{', '.join(plan.replaced)}": plan.replaced,
-        f"{verb} keep, because they are protected or stopped: {', '.join(plan.kept)}": plan.kept,
+        f"{verb} keep, because they are protected, stopped or recently started: "
+        f"{', '.join(plan.kept)}": plan.kept,
     }
     shown = [line for line, subject in lines.items() if subject]
     for line in shown or ["no member would change"] * is_dry:

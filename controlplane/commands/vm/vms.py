@@ -20,7 +20,7 @@ from controlplane.commands.expiry import (
     without_restart,
 )
 from controlplane.commands.generation_ids import first_generation_id
-from controlplane.commands.member_health import after_power_request
+from controlplane.commands.member_health import after_power_request, after_start_request
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.operations import (
     CREATE,
@@ -176,7 +176,7 @@ def _still_there(
 
 
 class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
-    """Returns the id of the operation. Raises NotFound, StateConflict.
+    """Returns the id of the operation. Raises NotFound, StateConflict, UpgradeUnfinished.
 
     A repeated request gets the operation in progress: all open operations on one VM must fit into
     the transaction that ends them. A new operation gets the ``notes``.
@@ -194,6 +194,8 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
         if _POWERS.get(self.action) is Power.STOPPED and is_off_by_schedule(transaction, before):
             return self._keep_off(transaction, vm)
         check_action(self.action, vm)
+        if _POWERS.get(self.action) is Power.RUNNING:
+            vm = after_start_request(transaction, vm)
         request = self._request(vm)
         status = vm.status
         if self.action is VmAction.START:

@@ -93,7 +93,7 @@ class NewVmGroup(GroupSettings, frozen=True, kw_only=True):
 
 
 class GroupMemberView(Struct, frozen=True, kw_only=True):
-    """``detail`` says why it is not ready, ``kept`` why the group never deletes it, and ``next``
+    """``detail`` says why it is not ready, ``kept`` why the group does not delete it, and ``next``
     what the group will do with it.
     """
 

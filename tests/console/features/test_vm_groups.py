@@ -79,7 +79,7 @@ def test_an_update_is_sent_only_after_its_plan_is_confirmed(
     submit(page, "Update", {"Template": "web"})
     plan = page.get_by_role("dialog", name="Update mail?")
     expect(plan).to_contain_text("mail-3, mail-2 (one at a time, new member first)")
-    expect(plan).to_contain_text("mail-1 (protected or stopped)")
+    expect(plan).to_contain_text("mail-1 (protected, stopped or recently started)")
 
     press(plan, "Cancel")
     assert group(served).current.number == 2
@@ -114,10 +114,10 @@ def test_a_start_warns_of_the_deletion_and_a_member_can_be_released(
     stopped = replace(vm, spec=replace(vm.spec, power=Power.STOPPED), status=status)
     served.call(served.world.state.put, stopped, served.world.state.revision)
     page = open_page(served, "/vms/mail-2")
-    expect(page.get_by_text("Next: deleted if it runs again")).to_be_visible()
+    expect(page.get_by_text("Next: may be deleted an hour after it runs again")).to_be_visible()
 
     press(page, "Start")
-    expect(page.get_by_text("VM group mail deletes it with its disks")).to_be_visible()
+    expect(page.get_by_text("in VM group mail, it is kept until")).to_be_visible()
 
     page.get_by_role("link", name="mail", exact=True).click()
     press(row(page, "mail-2"), "Release")

@@ -120,6 +120,23 @@ def test_stopped_and_protected_members_stay_through_failure_update_and_deletion(
     run(story)
 
 
+def test_grace_period_outlasts_a_clock_jump_and_a_change_of_leader() -> None:
+    async def story(bench: GroupBench) -> None:
+        await bench.begin_ready(count=1)
+        await act_on_vm(bench.cluster.context(), ADMIN, "web-1", VmAction.STOP)
+        await bench.change(template="two")
+        await bench.until(lambda: bench.ready() == ["web-2"])
+        await act_on_vm(bench.cluster.context(), ADMIN, "web-1", VmAction.START)
+        bench.cluster.skip(86400)
+        await bench.change_leader()
+        await asyncio.sleep(150)
+        assert (bench.ready(), leaving(bench)) == (["web-1", "web-2"], [])
+        await bench.until_exactly("web-2")
+
+    with patch.object(plan, "GRACE_S", 200):
+        run(story, nodes=1)
+
+
 def test_member_on_an_unreachable_node_is_joined_by_one_that_goes_when_it_returns() -> None:
     async def story(bench: GroupBench) -> None:
         await bench.begin_ready()
@@ -318,7 +335,8 @@ async def disturb(bench: GroupBench, rng: random.Random) -> None:
     "seed", [0, 1, *(pytest.param(seed, marks=pytest.mark.long) for seed in range(2, 24))]
 )
 def test_group_survives_changes_of_leader_clock_quota_and_nodes(seed: int) -> None:
-    run(lambda bench: storm(bench, seed))
+    with patch.object(plan, "GRACE_S", 60):
+        run(lambda bench: storm(bench, seed))
 
 
 def test_planted_bug_of_an_old_member_removed_before_the_new_one_is_ready_is_found() -> None:

@@ -174,6 +174,12 @@ class Automation:
         for vm in self.own_vms(members=True):
             if vm.protected and (placed := condition(vm, PLACED)) and not placed.status:
                 await self.people.decide(vm.id, Setting.PROTECTED, False)
+        # In its grace period, a member keeps the room that its successor may wait for.
+        members = [vm for vm in self.own_vms(members=True) if vm.member]
+        if any((placed := condition(vm, PLACED)) and not placed.status for vm in members):
+            for vm in members:
+                if vm.member and vm.member.grace_since and not vm.protected:
+                    await self.people.delete(vm.id)
         for vm in list(self._replay.vms.values()):
             lacks_state = vm.status.fault and vm.status.fault.code == "tpm_state_missing"
             if lacks_state and self.witness.may_reset_tpm(vm.id):

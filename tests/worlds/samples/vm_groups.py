@@ -22,6 +22,7 @@ MEMBERSHIP = Membership(
     has_settled=True,
     overdue=True,
     removal=Removal(cause="update to version 3", since=AT, shut_down=True),
+    grace_since=AT,
 )
 VM_GROUP = VmGroup(
     id="vm-group-1",

@@ -2810,8 +2810,8 @@ export interface GroupLoadView {
 }
 
 /**
- * `detail` says why it is not ready, `kept` why the group never deletes it, and `next` what the
- * group will do with it.
+ * `detail` says why it is not ready, `kept` why the group does not delete it, and `next` what
+ * the group will do with it.
  */
 export interface GroupMemberView {
   vm: string;

@@ -104,6 +104,8 @@ class TakeStep(Struct, frozen=True, kw_only=True):
             if member.version == group.current.number and not group.current.proven:
                 proven = replace(group.current, proven=True)
                 transaction.put(replace(group, versions=(*group.versions[:-1], proven)))
+        elif action is Action.END_GRACE:
+            member = replace(member, grace_since=None)
         elif action is Action.MARK_OVERDUE:
             member = replace(member, overdue=True)
         elif action is Action.UPDATE_CHECK:

@@ -15,7 +15,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author
-from controlplane.features.vm_groups.commands.states import Ages, Member, MemberState, Situation
+from controlplane.features.vm_groups.commands.states import (
+    IN_GRACE,
+    Ages,
+    Member,
+    MemberState,
+    Situation,
+)
 from shared.derived.members import is_ready
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import PLACED, condition
@@ -29,6 +35,8 @@ REPLACEMENT_WINDOW = timedelta(hours=1)
 ABSENT_MAX = 10
 # A backup or a migration may hold a member for long; after this, a person is told.
 REMOVAL_LIMIT_S = 3600
+# For a person who has started a member to read its warning, and to copy its data or keep it.
+GRACE_S = 3600
 # Of the members without a record, in one sentence.
 NAMED_MAX = 10
 
@@ -46,6 +54,7 @@ class Action(enum.Enum):
     UPDATE_CHECK = "update check"
     MARK_OVERDUE = "mark overdue"
     MARK_SETTLED = "mark settled"
+    END_GRACE = "end grace period"
     CLEAR_CAUSE = "clear cause"
     DELETE_GROUP = "delete group"
 
@@ -155,15 +164,15 @@ class Planner:
         """Return the member that is replaced if it keeps failing."""
         return None if self._fail_together() else self._longest_failing()
 
-    def why_deleted_if_started(self, member: Member) -> str:
-        """Return why a stopped or paused member would be deleted once it runs; empty if not."""
+    def why_deleted_after_grace(self, member: Member) -> str:
+        """Return why a member may go once it runs and its grace period is over; empty if not."""
         if member.vm.protected or self._group.keeps_vms:
             return ""
         if self.is_outdated(member):
             return "it is outdated"
-        state = MemberState.READY if member.membership.was_ready else MemberState.STARTING
-        started = replace(member, state=state, kept="", age_s=self._times.settle_s)
-        members = [started if other is member else other for other in self._members]
+        started = replace(self._after_boot(member), kept="")
+        others = (self._after_boot(m) if m.kept == IN_GRACE else m for m in self._members)
+        members = [started if other.vm is member.vm else other for other in others]
         is_surplus = started in Planner(self._group, members, self._around).surplus()
         return "the group has enough members" if is_surplus else ""
 
@@ -232,6 +241,10 @@ class Planner:
                 yield f"{name} has not been deleted after an hour: see novacron vm show {name}"
 
     # The roles of members.
+
+    def _after_boot(self, member: Member) -> Member:
+        state = MemberState.READY if member.membership.was_ready else MemberState.STARTING
+        return replace(member, state=state, age_s=self._times.settle_s)
 
     def _is_settled(self, member: Member) -> bool:
         return member.state is MemberState.READY and member.age_s >= self._times.settle_s
@@ -346,6 +359,9 @@ class Planner:
         vm, membership = member.vm, member.membership
         if vm.deleting:
             return
+        since = membership.grace_since
+        if since and self._around.ages(Situation(vm.id, since, (IN_GRACE,))) >= GRACE_S:
+            yield Step(Action.END_GRACE, vm.id)
         if membership.removal is not None:
             if self._must_stay(member):
                 yield Step(Action.CANCEL_REMOVAL, vm.id)

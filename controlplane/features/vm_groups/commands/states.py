@@ -10,13 +10,15 @@ from msgspec import Struct
 
 from controlplane.commands.reservations import Reservations, tenant_name
 from controlplane.commands.shared_objects import Records
-from shared.derived.members import is_ready
+from shared.derived.members import is_being_restored, is_ready
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import is_deleted
 from shared.model import Node, ObservedPower, Power, Vm, VmPhase
 from shared.parts.membership import Health, Membership
 from shared.parts.restores import UnrecordedVm
 from shared.records.vm_groups import VmGroup
+
+IN_GRACE = "recently started"
 
 
 class MemberState(enum.StrEnum):
@@ -88,7 +90,7 @@ def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:
                 state=state,
                 age_s=ages(_situation(vm, vm.member, state, node)),
                 trial_s=_trial_s(vm, vm.member, ages) if is_reachable else 0,
-                kept="protected" if vm.protected else _stop_reason(vm, vm.member),
+                kept=_kept_reason(vm, vm.member),
                 is_reachable=is_reachable,
             )
         )
@@ -111,9 +113,14 @@ def _state(vm: Vm, member: Membership, *, is_reachable: bool) -> MemberState:
     return MemberState.FAILING if is_failing else MemberState.UNKNOWN
 
 
+def _kept_reason(vm: Vm, member: Membership) -> str:
+    if vm.protected:
+        return "protected"
+    return _stop_reason(vm, member) or ("" if member.grace_since is None else IN_GRACE)
+
+
 def _stop_reason(vm: Vm, member: Membership) -> str:
-    # A guest that runs from its backup no longer has the claim of a restore.
-    if vm.disks.lazy or (vm.status.backup is not None and vm.status.backup.restores):
+    if is_being_restored(vm):
         return "being restored"
     if member.removal is not None and member.removal.shut_down:
         return ""

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
-from controlplane.features.vm_groups.commands.plan import Planner, Surroundings, author_for
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from controlplane.features.vm_groups.commands.plan import GRACE_S, Planner, Surroundings, author_for
 from controlplane.features.vm_groups.commands.states import (
+    IN_GRACE,
     Member,
     MemberState,
     Situation,
@@ -71,30 +73,38 @@ def upcoming_of(context: Context, vm: Vm) -> Iterator[UpcomingAction]:
             at = _replaced_at(group, vm.member) if action == _REPLACED else None
             yield UpcomingAction(at=at, action=action, by=author_for(group).principal)
         elif cause := _why_deleted_if_started(vm, members, planner):
-            action = f"deleted if it runs again, because {cause}"
+            action = f"may be deleted an hour after it runs again, because {cause}"
             yield UpcomingAction(at=None, action=action, by=author_for(group).principal)
 
 
 def start_warnings(context: Context, vm: Vm) -> tuple[str, ...]:
-    """Return a warning if a member's group keeps it only while it does not run."""
+    """Return a warning if a member's group may delete it after the grace period of a start."""
     group = None if vm.member is None else context.state.find(VmGroup, vm.member.group)
-    if group is None:
+    # Without a grace period, such a start is refused.
+    if group is None or not has_level(context.state, REVIEW_LEVEL):
         return ()
-    members, planner = plan_by_records(context.state, group, context.clock.now())
+    now = context.clock.now()
+    members, planner = plan_by_records(context.state, group, now)
     if not (cause := _why_deleted_if_started(vm, members, planner)):
         return ()
-    return (
-        f"warning: once it runs, VM group {group.name} deletes it with its disks, because {cause}. "
-        f"To keep it, run novacron vm protect {vm.name} or novacron vm-group release {group.name} "
-        f"{vm.name}",
-    )
+    return (f"warning: in VM group {group.name}, it is {_grace_text(group, vm, now, cause)}",)
 
 
 def _why_deleted_if_started(vm: Vm, members: list[Member], planner: Planner) -> str:
     member = next((member for member in members if member.vm.id == vm.id), None)
     if member is None or (vm.spec.power is Power.RUNNING and not member.kept):
         return ""
-    return planner.why_deleted_if_started(member)
+    return planner.why_deleted_after_grace(member)
+
+
+def _grace_text(group: VmGroup, vm: Vm, since: datetime, cause: str) -> str:
+    kept = f"kept until {since + timedelta(seconds=GRACE_S):%Y-%m-%d %H:%M} UTC"
+    if not cause:
+        return kept
+    return (
+        f"{kept}, and may then be deleted with its disks, because {cause}. To keep it, run "
+        f"novacron vm protect {vm.name} or novacron vm-group release {group.name} {vm.name}"
+    )
 
 
 def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
@@ -122,6 +132,10 @@ def _upcoming(group: VmGroup, members: list[Member], planner: Planner) -> dict[s
     """Return what a group will do with each member, by VM id, in words."""
     first = planner.removed_next()
     actions = {} if first is None else {first.vm.id: "first to be deleted in a scale-in"}
+    for member in members:
+        if member.kept == IN_GRACE and (since := member.membership.grace_since):
+            cause = planner.why_deleted_after_grace(member)
+            actions[member.vm.id] = _grace_text(group, member.vm, since, cause)
     return actions | _removals(group, members, planner)
 
 

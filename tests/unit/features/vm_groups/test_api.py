@@ -6,16 +6,19 @@ from datetime import timedelta
 from typing import Any
 
 import pytest
+from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.operations import put_vm
 from controlplane.commands.preconditions import Conditional
+from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.features.vm_groups.commands.members import TakeStep
 from controlplane.features.vm_groups.commands.plan import Action, Planner, Step, Surroundings
 from controlplane.features.vm_groups.commands.states import classify
 from shared.errors import StateConflict
 from shared.messages.protocol import VmReport
-from shared.model import ObservedPower
+from shared.model import ObservedPower, Power, Vm
 from shared.parts.membership import Health, ProbeResult
 from shared.records.vm_groups import VmGroup
 from tests.worlds.api.world import SYSTEM
@@ -24,6 +27,13 @@ from tests.worlds.features.routing_api_world import RoutingApiWorld
 
 SPEC = {"vcpus": 1, "memory_mib": 256, "disks": [{"name": "root", "source": {"image": "one"}}]}
 SECRET = "#cloud-config\npassword: hunter2\n"
+
+
+class PutVm(Struct, frozen=True):
+    vm: Vm
+
+    def decide(self, transaction: Transaction) -> None:
+        put_vm(transaction, self.vm)
 
 
 class GroupWorld(RoutingApiWorld):
@@ -403,8 +413,92 @@ async def test_start_of_a_member_that_would_be_deleted_says_so(
     assert len(notes) == len(upcoming) == bool(cause)
     for note in notes:
         assert cause in note
+        assert f"kept until {world.clock.now() + timedelta(hours=1):%Y-%m-%d %H:%M} UTC" in note
+        (shown,) = (await world.call("GET vms/web-1/upcoming"))["items"]
+        member = (await world.call("GET vm-groups/web"))["members"][0]
+        assert shown["action"] == member["next"] == note.partition(", it is ")[2]
         assert "novacron vm protect web-1" in note
         assert "novacron vm-group release web web-1" in note
+
+
+def is_removed(world: GroupWorld, name: str) -> bool:
+    removals = (Action.REMOVE, Action.REPLACE)
+    return any(step.vm_id == world.vm(name).id for step in world.steps() if step.action in removals)
+
+
+@pytest.mark.parametrize("change", [{"count": 0}, {"count": 1, "image": "two"}])
+@pytest.mark.parametrize("way", ["start", "batch", "resume", "resume of an I/O error", "restore"])
+async def test_member_that_runs_again_is_kept_for_an_hour(
+    world: GroupWorld, way: str, change: dict[str, Any]
+) -> None:
+    await world.create_group(count=2)
+    world.add_ready("web-1", "web-2")
+    vm = world.vm("web-1")
+    if way in ("start", "batch"):
+        await world.call("POST vms/web-1/actions/stop")
+        world.report("web-1", ObservedPower.SHUT_OFF, has_result=False)
+    elif way == "restore":
+        world.apply(PutVm(replace(vm, disks=replace(vm.disks, lazy=("root",)))))
+    else:
+        if way == "resume":
+            await world.call("POST vms/web-1/actions/pause")
+        world.report("web-1", ObservedPower.PAUSED, has_result=False)
+    world.image("two")
+    await world.call("PATCH vm-groups/web", change)
+
+    if way == "batch":
+        await world.call("POST batches", {"action": "start", "vms": ["web-1"]})
+    elif way == "restore":
+        world.apply(PutVm(vm))
+    else:
+        await world.call(f"POST vms/web-1/actions/{way.split()[0]}")
+    # Its guest runs, but fails: of all members, it is the first to go.
+    member = replace(world.vm("web-1").member, health=Health.FAILING)
+    world.state.put(replace(vm, member=member), world.state.revision)
+
+    world.age_s = 3599
+    assert not is_removed(world, "web-1")
+    assert Action.END_GRACE not in world.actions()
+    world.age_s = 3600
+    world.take(Step(Action.END_GRACE, vm.id))
+    assert is_removed(world, "web-1")
+
+
+async def test_second_of_two_started_members_is_warned_of_while_the_first_boots(
+    world: GroupWorld,
+) -> None:
+    await stopped_member(world)
+    await world.call("POST vms/web-2/actions/stop")
+    world.report("web-2", ObservedPower.SHUT_OFF, has_result=False)
+    await world.call("PATCH vm-groups/web", {"count": 1})
+
+    assert (await world.call("POST vms/web-1/actions/start"))["notes"] == []
+    assert "enough members" in (await world.call("POST vms/web-2/actions/start"))["notes"][0]
+
+
+@pytest.mark.parametrize(
+    ("change", "is_protected", "is_refused"),
+    [
+        ({"count": 3}, False, False),
+        ({"count": 2}, False, True),
+        ({"count": 3, "image": "two"}, False, True),
+        ({"count": 2, "image": "two"}, True, False),
+    ],
+)
+async def test_start_that_needs_a_grace_period_waits_for_the_end_of_the_upgrade(
+    world: GroupWorld, change: dict[str, Any], is_protected: bool, is_refused: bool
+) -> None:
+    await stopped_member(world)
+    world.image("two")
+    await world.call("PATCH vm-groups/web", change)
+    await world.call("PATCH vms/web-1", {"protected": is_protected})
+    world.state.put(replace(world.state.cluster(), schema_level=6), world.state.revision)
+
+    answer = await world.call("POST vms/web-1/actions/start", status=409 if is_refused else 202)
+
+    assert ("novacron vm protect web-1" in answer.get("detail", "")) is is_refused
+    vm = world.vm("web-1")
+    assert (vm.spec.power is Power.STOPPED, vm.member.grace_since) == (is_refused, None)
 
 
 async def test_released_member_is_never_removed_and_gets_a_successor(world: GroupWorld) -> None:

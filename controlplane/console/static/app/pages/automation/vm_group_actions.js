@@ -184,7 +184,7 @@ function Plan({ group, added, replaced, removed, kept, warnings }) {
         ["Added", added > 0 && counted(added, "member")],
         ["Deleted", listed(removed)],
         ["Replaced", replaced.length > 0 && `${listed(replaced)} (${order})`],
-        ["Kept", kept.length > 0 && `${listed(kept)} (protected or stopped)`],
+        ["Kept", kept.length > 0 && `${listed(kept)} (protected, stopped or recently started)`],
       ],
     }),
     isDeleting && h("p", null, h("strong", null, "Their disks are deleted."), " Volumes stay."),
