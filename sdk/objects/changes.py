@@ -17,6 +17,7 @@ from .inventory import Inventory
 from .kind import Kind, Request
 from .kinds import KINDS
 from .shapes import Fields
+from .tenant_cells import delete_with_cells
 from .vms import POWER, RESTART_LABEL
 
 # More than a VM needs for all its disks, NICs and CDs together.
@@ -119,6 +120,9 @@ def delete(
             if now is not None and not now.get("deleting"):
                 if busy_vm.awaited(error, now):
                     continue
+                if kind.name == "tenant" and now.get("cells") and error.problem.code == "in_use":
+                    delete_with_cells(inventory, now)
+                    break
                 raise
         break
     while inventory.get(kind.name, object_id) is not None:

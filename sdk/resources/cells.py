@@ -120,7 +120,7 @@ class CellsResource(Resource):
         ).decode(CellView)
 
     def get_tenant(self, cell: str, tenant: str) -> CellTenantView:
-        """Ask a cell for its name of one of the hub's tenants, and the number of its VMs there.
+        """Ask a cell for its name of one of the hub's tenants, and what that owns there.
 
         ``GET /api/v1/cells/{cell}/tenants/{tenant}``
         """

@@ -115,12 +115,16 @@ class FederationResource(Resource):
             **options,
         ).decode(CellLabels)
 
-    def get_tenants(self) -> TenantMap:
+    def get_tenants(self, *, owned_by: str | None = None) -> TenantMap:
         """Get the hub's ids of the tenants that it shares with this cell.
+
+        ``owned_by``: the hub's id of a tenant; also return what that tenant owns here.
 
         ``GET /api/v1/federation/tenants``
         """
-        return self._calls.send("GET", "/api/v1/federation/tenants").decode(TenantMap)
+        return self._calls.send("GET", "/api/v1/federation/tenants", {"owned_by": owned_by}).decode(
+            TenantMap
+        )
 
     def get_offer(self, *, secret: str) -> Offer:
         """For a hub: ask what a join token offers.

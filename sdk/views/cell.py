@@ -33,6 +33,7 @@ class CellView(Struct, frozen=True):
 class CellTenantView(Struct, frozen=True):
     name: str | None = None
     vms: int = 0
+    owned: tuple[str, ...] | None = None
 
 
 class NameClash(Struct, frozen=True):
@@ -77,6 +78,7 @@ class MembershipView(Struct, frozen=True):
 class TenantMap(Struct, frozen=True):
     tenants: dict[str, str] = {}
     names: dict[str, str] = {}
+    owned: tuple[str, ...] | None = None
 
 
 class Offer(Struct, frozen=True):

@@ -136,11 +136,13 @@ class TrustedCas(Struct, frozen=True, kw_only=True):
 class TenantMap(Struct, frozen=True, kw_only=True):
     """The hub's id of each tenant that it shares with this cell, by the tenant's id here.
 
-    ``names`` has the names of all tenants here, for the hub's lists.
+    ``names`` has the names of all tenants here, for the hub's lists. ``owned`` has the kinds of
+    objects that the tenant in ``owned_by`` has here, such as ``vm``; null if none was asked about.
     """
 
     tenants: dict[str, str]
     names: dict[str, str] = {}
+    owned: tuple[str, ...] | None = None
 
 
 class CellLabels(Struct, frozen=True, kw_only=True):

@@ -1356,10 +1356,15 @@ export interface CellSummaryView {
   tenant_name: string;
 }
 
-/** A tenant of the hub in one cell. `name` is null while the cell does not share it. */
+/**
+ * A tenant of the hub in one cell. `name` is null while the cell does not share it. `owned` has
+ * the kinds of objects that it has there, such as `vm`. It is null if the cell cannot tell, as
+ * in release 0.7.
+ */
 export interface CellTenantView {
   name: string | null;
   vms: number;
+  owned: string[] | null;
 }
 
 export interface CellTokenView {
@@ -7158,11 +7163,13 @@ export interface TenantList {
 
 /**
  * The hub's id of each tenant that it shares with this cell, by the tenant's id here. `names`
- * has the names of all tenants here, for the hub's lists.
+ * has the names of all tenants here, for the hub's lists. `owned` has the kinds of objects that
+ * the tenant in `owned_by` has here, such as `vm`; null if none was asked about.
  */
 export interface TenantMap {
   tenants: Record<string, string>;
   names: Record<string, string>;
+  owned: string[] | null;
 }
 
 export interface TenantMemberList {

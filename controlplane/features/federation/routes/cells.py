@@ -26,7 +26,7 @@ ROUTES: tuple[Route, ...] = (
     get(
         "/cells/{cell}/tenants/{tenant}",
         shared_tenants.get_cell_tenant,
-        "Ask a cell for its name of one of the hub's tenants, and the number of its VMs there",
+        "Ask a cell for its name of one of the hub's tenants, and what that owns there",
     ),
     post(
         "/federation/join-tokens",

@@ -23,6 +23,7 @@ from controlplane.features.federation.commands.membership import (
 )
 from controlplane.features.federation.join_token import LIFETIME, new_token_text
 from controlplane.features.federation.services.labels import stranded_by
+from controlplane.features.federation.services.owned_kinds import owned_kinds
 from controlplane.features.federation.wire import (
     BatchResult,
     Cap,
@@ -49,7 +50,7 @@ from controlplane.tokens import digest, matches, new_secret
 from shared.errors import FieldError, Forbidden, Unauthenticated, Unavailable, ValidationFailed
 from shared.records.federation import CELL_TOKEN, MEMBERSHIP, CellToken, Membership
 from shared.records.identity import Role, Tenant, User
-from shared.text.names import Name
+from shared.text.names import Name, Reference
 
 # The token's record has them all.
 SAME_MAX = 1000
@@ -216,10 +217,20 @@ async def release_cell(context: Context, principal: Principal) -> MembershipView
     return await _leave(context, principal)
 
 
+class TenantMapQuery(Struct, frozen=True, kw_only=True):
+    """``owned_by``: the hub's id of a tenant; also return what that tenant owns here."""
+
+    owned_by: Reference | None = None
+
+
 @needs(Permission.CLUSTER_READ)
-async def show_tenant_map(context: Context, principal: Principal) -> TenantMap:
+async def show_tenant_map(
+    context: Context, principal: Principal, query: TenantMapQuery
+) -> TenantMap:
     """Return the tenants in which roles from the hub count."""
     tenants = [stored.record for stored in context.state.all_of(Tenant)]
+    # Also a tenant that the hub does not share now.
+    owners = {tenant.id for tenant in tenants if tenant.hub_id == query.owned_by}
     return TenantMap(
         names={tenant.id: tenant.name for tenant in tenants},
         tenants={
@@ -227,6 +238,7 @@ async def show_tenant_map(context: Context, principal: Principal) -> TenantMap:
             for tenant in tenants
             if copies.local_place(context.state, tenant.hub_id) == tenant.id
         },
+        owned=None if query.owned_by is None else owned_kinds(context.state, owners),
     )
 
 
