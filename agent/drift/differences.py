@@ -13,7 +13,7 @@ from agent.drift.comparison import is_of, recovery_advice
 from agent.hypervisor.definitions import DefinedDisk, Definition, Definitions, ForeignFile
 from agent.hypervisor.disk_names import SEED_TARGET
 from agent.hypervisor.disk_plan import WantedDisk
-from agent.hypervisor.network_names import recorded_bridge
+from agent.hypervisor.network_names import DETOUR_BRIDGE, recorded_bridge
 from shared.derived.vm_properties import cd_images, names_volume
 from shared.errors import DiskElsewhere, FieldError
 from shared.model import VmSpec
@@ -197,7 +197,8 @@ def _replugged(
     for port in ports:
         mac = port.mac.lower()
         source = recorded_bridge(port) or defined.get(mac, "")
-        for nic in here.nics:
+        # A NIC on the detour is being reattached by NovaCron itself.
+        for nic in (nic for nic in here.nics if nic.source != DETOUR_BRIDGE):
             if nic.mac == mac and source and (nic.source, nic.vlan) != (source, port.vlan):
                 message = (
                     f"another tool has moved its NIC {mac} to {_place(nic.source, nic.vlan)}: "

@@ -10,6 +10,8 @@ from shared.parts.ovn import INTEGRATION_BRIDGE, OvnPort
 # Prefixes of the NAT networks created for VMs, and of their bridges.
 NAT_NAME = "novacron-"
 NAT_BRIDGE = "nc-"
+# The bridge through which a tap returns to its own.
+DETOUR_BRIDGE = f"{NAT_BRIDGE}detour"
 # Linux allows a network device 15 characters.
 _NAT_DIGITS = 8
 OVN_TAP = "nctap"

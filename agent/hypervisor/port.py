@@ -497,6 +497,17 @@ class Hypervisor(Protocol):
         """
         ...
 
+    async def check_taps(
+        self, name: str, generation: int | None, ports: tuple[Port, ...]
+    ) -> str | None:
+        """Return why a guest's NICs on Linux bridges carry no traffic; empty if they all do.
+
+        First reattaches taps that their bridge has lost, and restarts the NAT networks of
+        ``ports``; without ``generation`` it changes nothing. None if the check could not be made.
+        Afterwards, listeners are called within seconds when a tap leaves its bridge or can return.
+        """
+        ...
+
     async def console_log(self, name: str, offset: int, limit_bytes: int) -> bytes:
         """Return part of a domain's serial console log; a negative offset counts from the end."""
         ...

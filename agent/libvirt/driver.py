@@ -54,6 +54,7 @@ from agent.libvirt.node.facts import FactsReader
 from agent.libvirt.node.firewalls import LibvirtFirewalls
 from agent.libvirt.node.identity import read_identity
 from agent.libvirt.node.open_vswitch import OpenVswitch
+from agent.libvirt.node.taps import LibvirtTaps
 from agent.libvirt.own_guests import OwnGuests
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import checkpoints
@@ -73,7 +74,7 @@ from shared.messages.foreign_domains import ForeignDomain
 from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
-from shared.parts.attachments import PoolFile
+from shared.parts.attachments import PoolFile, Port
 from shared.parts.machines import MachineIdentity
 from shared.parts.ovn import OvnFacts
 from shared.parts.virtualization import EMULATION, KvmFinding
@@ -114,6 +115,9 @@ class LibvirtDriver:
         self.pools = LibvirtNodePools(self._link, self._pools, settings)
         self._networks = networks.NodeNetworks(settings)
         self.firewalls = LibvirtFirewalls(self._link, settings)
+        self._taps = LibvirtTaps(
+            self._link, self.firewalls.pool, self._networks, settings.network_dir
+        )
         self._switch = OpenVswitch(settings)
         self._layouts = DomainLayouts(settings, self._pools, self._networks)
         self._devices = NodeDevices(settings)
@@ -137,7 +141,9 @@ class LibvirtDriver:
     async def run(self) -> None:
         """Keep the connection to libvirtd until cancelled or closed; guests are not affected."""
         try:
-            await until_one_ends(self._link.run(), forbid_autostart(self._link))
+            await until_one_ends(
+                self._link.run(), forbid_autostart(self._link), self._taps.run(self._notify)
+            )
         finally:
             await self.pools.close()
 
@@ -230,6 +236,7 @@ class LibvirtDriver:
                 with self._switch.plugging():
                     await self._act(name, generation, start)
         finally:
+            self._taps.forget(name)
             self._devices.started(name)
 
     async def shutdown(self, name: str, generation: int, *, insist: bool = False) -> None:
@@ -318,6 +325,11 @@ class LibvirtDriver:
     async def remove_networks(self, wanted: Collection[str]) -> None:
         self._networks.begin_removal()
         await self._link.act(functools.partial(self._networks.remove_unused, wanted=wanted))
+
+    async def check_taps(
+        self, name: str, generation: int | None, ports: tuple[Port, ...]
+    ) -> str | None:
+        return await self._taps.check(name, generation, ports)
 
     async def console_log(self, name: str, offset: int, limit_bytes: int) -> bytes:
         pool = self._settings.console_pool
@@ -452,6 +464,7 @@ class LibvirtDriver:
 
     def _events_lost(self) -> None:
         self._incoming.forget()
+        self._taps.forget()
         self._ends.forget_power_offs()
         self._sample_reader.forget()
         self.guest_agents.forget_unresponsive()
@@ -463,6 +476,7 @@ class LibvirtDriver:
             self._ends.forget(name)
         if not is_internal(name):
             self._states.record_event(name, event)
+            self._taps.forget(name)
             self._incoming.record_event(name, event, detail)
             self._departed.record_event(name, event, detail)
             self._notify(name)

@@ -48,7 +48,7 @@ from shared.messages.foreign_domains import ForeignDomain
 from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
-from shared.parts.attachments import PoolFile
+from shared.parts.attachments import PoolFile, Port
 from shared.parts.ovn import OvnFacts
 from shared.runtime.clock import Clock
 
@@ -260,6 +260,11 @@ class SimulatedDriver:
             self._state.nat_networks &= used | set(wanted)
 
         await self._call("remove_networks", "", remove)
+
+    async def check_taps(
+        self, name: str, generation: int | None, ports: tuple[Port, ...]
+    ) -> str | None:
+        return self._state.tap_fault(name)
 
     async def console_log(self, name: str, offset: int, limit_bytes: int) -> bytes:
         def read() -> bytes:

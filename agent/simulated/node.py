@@ -88,6 +88,7 @@ class SimulatedNodeState:
         # NAT networks that were created for VMs.
         self.nat_networks: set[str] = set()
         self.filters_bridges = True
+        self.bridges_down: set[str] = set()
         # libvirt's filters for security groups, by VM.
         self.filters: dict[str, tuple[NicFirewall, ...]] = {}
         # Tests add and remove them. They count only if the facts have OVN.
@@ -193,6 +194,13 @@ class SimulatedNodeState:
             for nic in domain.nics
             if nic.ovn_port
         }
+
+    def tap_fault(self, name: str) -> str:
+        """Return which NICs of a running domain are on bridges that are down."""
+        domain = self.domains.get(name)
+        nics = domain.nics if domain is not None and domain.is_active() else ()
+        down = (nic for nic in nics if nic.source in self.bridges_down)
+        return "; ".join(f"NIC {nic.mac}: bridge {nic.source} is down" for nic in down)
 
     def firewalls_of(self, name: str) -> tuple[NicFirewall, ...]:
         """Return the firewalls that a domain's packets pass; its other NICs are open."""

@@ -55,6 +55,7 @@ from agent.vm.workers import WORKERS, VmWorkers
 from agent.workqueue import WorkQueue
 from shared.derived.problems import problem_of
 from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import ports_of
 from shared.errors import (
     DiskElsewhere,
     FieldError,
@@ -141,6 +142,7 @@ class VmReconciler:
         self._queue = queue
         self._firewalls: FirewallSync | None = None
         self._programs: Programs | None = None
+        self._tap_faults: dict[str, str] = {}
         health.bridges_changed = self._queue_filtered_vms
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
@@ -362,7 +364,18 @@ class VmReconciler:
         else:
             await self._programs.observe(desired, domain)
 
+    async def _check_taps(self, desired: Desired, *, repair: bool) -> None:
+        ports = ports_of(desired.vm_id, desired.spec, desired.ports)
+        # An adopted domain may have NICs that its record lacks.
+        if desired.adopted or any(port.ovn is None for port in ports):
+            generation = desired.generation if repair else None
+            fault = await self._hypervisor.check_taps(desired.domain_name, generation, ports)
+            if fault is not None:
+                self._tap_faults[desired.vm_id] = fault
+
     def _completed(self, report: VmReport) -> VmReport:
+        if (tap_fault := self._tap_faults.get(report.vm_id)) is not None:
+            report = replace(report, tap_fault=tap_fault)
         if self._programs is not None:
             report = self._programs.add_to(report)
         if self._firewalls is None:
@@ -370,6 +383,8 @@ class VmReconciler:
         return replace(report, firewall_fault=self._firewalls.fault(report.vm_id))
 
     async def _adopt(self, desired: Desired) -> None:
+        if desired.intent is Intent.WATCH:
+            await self._check_taps(desired, repair=False)
         if not await self._adoption_reports.reconcile(desired):
             return
         if desired.intent is Intent.RELEASE:
@@ -403,6 +418,7 @@ class VmReconciler:
                 self._disks.stop_waiting(desired.vm_id)
             if action in (Action.SETTLED, Action.AWAIT_SHUTDOWN, Action.CONFLICT):
                 if action is Action.SETTLED:
+                    await self._check_taps(desired, repair=True)
                     await self._power_requests.follow(desired, domain)
                     await self._change_disks(desired, domain)
                     await self._disks.changes.drift.compare(desired)
@@ -536,6 +552,7 @@ class VmReconciler:
         self._restarts.forget(vm_id)
         self._actions.forget(vm_id)
         self._io_pauses.forget(vm_id)
+        self._tap_faults.pop(vm_id, None)
         self._tpms.forget(vm_id)
         for optional in (self._firewalls, self._programs):
             if optional is not None:

@@ -84,6 +84,7 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         OF_SIGN,
         "Value of each counter whose growth shows that a part of a node is worn or degraded.",
     ),
+    "novacron_disconnected_vms": ((), "Running VMs with a NIC that has no working bridge."),
     "novacron_stuck_vms": (
         ("phase",),
         "VMs that should be running but have been down for 5 minutes, and migrations stalled for "
@@ -276,6 +277,7 @@ class HealthFigures:
         now = self._sources.clock.now()
         vms = await self._vms.measure(now)
         rows = await self._of_nodes(now, vms)
+        rows["novacron_disconnected_vms"] = {(): vms.disconnected}
         rows["novacron_stuck_vms"] = {
             ("starting",): vms.starting,
             ("migrating",): vms.migrating,

@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from controlplane.state import ClusterState, Versioned
 from controlplane.telemetry.progress import ProgressBoard
-from shared.derived.vm_properties import PLACED, condition, is_watched, may_have_run
+from shared.derived.vm_properties import NICS_ATTACHED, PLACED, condition, is_watched, may_have_run
 from shared.journals.migration import MigrationStage
 from shared.model import AttemptState, Node, NodeState, Power, Vm
 from shared.parts.node_power import NodeLoss
@@ -35,6 +35,7 @@ class VmHealth(Struct, frozen=True):
     starting: int = 0
     migrating: int = 0
     emulated: Mapping[str, int] = {}
+    disconnected: int = 0
 
 
 class _Standstill(Struct, frozen=True):
@@ -61,10 +62,12 @@ class VmWatch:
         is_recovering = restored is not None and restored.recovering
         down: dict[str, datetime] = {}
         emulated: Counter[str] = Counter()
+        disconnected = 0
         for position, versioned in enumerate(list(self._state.vms.values()), start=1):
             vm = versioned.record
             attempt = vm.status.attempt
             if attempt is not None and attempt.state is AttemptState.RUNNING:
+                disconnected += condition(vm, NICS_ATTACHED) is not None
                 if vm.status.virtualization == EMULATION and self._should_have_kvm(vm):
                     emulated[attempt.node] += 1
             elif not is_recovering and _should_run(vm) and not self._is_excused(vm):
@@ -73,7 +76,7 @@ class VmWatch:
                 await asyncio.sleep(0)
         self._down = down
         starting = sum(now - since >= STARTS_WITHIN for since in down.values())
-        return VmHealth(starting, self._count_stalled(now), emulated)
+        return VmHealth(starting, self._count_stalled(now), emulated, disconnected)
 
     def _should_have_kvm(self, vm: Vm) -> bool:
         """Return whether a VM's node has KVM; an adopted domain keeps what others have chosen."""

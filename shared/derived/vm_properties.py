@@ -40,6 +40,8 @@ CONNECTED = "Connected"
 FILTERED = "Filtered"
 # This one exists, and is False, while a container VM's settings may be those of another image.
 SETTINGS_KNOWN = "SettingsKnown"
+# This one exists, and is False, while a guest's taps are not in their bridges, or those are down.
+NICS_ATTACHED = "NicsAttached"
 
 
 def attempt_generation(vm: Vm) -> int:

@@ -233,6 +233,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     # Of ``Desired.probe`` for this guest; None until it was made, and if it could not be.
     probe: ProbeResult | None = None
     program: ProgramStatus | None = None
+    # Why the guest's NICs on bridges carry no traffic; empty if they do, None if unknown.
+    tap_fault: str | None = None
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):

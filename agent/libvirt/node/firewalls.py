@@ -33,7 +33,7 @@ class LibvirtFirewalls:
         # The one for VLANs is off by default, so most nodes read only that one.
         names = sorted(BRIDGE_SYSCTLS, key=lambda name: "vlan" not in name)
         self._sysctls = [str(settings.bridge_sysctl_dir / name) for name in names]
-        self._pool = link.add_connection_pool("filter", 1)
+        self.pool = link.add_connection_pool("filter", 1)
         self._vm_ids: frozenset[str] = frozenset()
 
     def filters_bridges(self) -> bool:
@@ -89,7 +89,7 @@ class LibvirtFirewalls:
             finally:
                 self.read_names(connection)
 
-        await self._link.call(self._pool, call, APPLY_TIMEOUT_S)
+        await self._link.call(self.pool, call, APPLY_TIMEOUT_S)
 
 
 def _is_on(sysctl: str) -> bool:

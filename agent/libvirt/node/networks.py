@@ -38,7 +38,7 @@ def read_bridges(connection: libvirt.virConnect, settings: LibvirtSettings) -> l
     """Return the node's bridges, sorted, except those that libvirt or the agent creates."""
     able = connection.getLibVersion() >= VLANS_SINCE
     return [
-        BridgeFacts(name=path.parent.name, vlans=able and _filters_vlans(path))
+        BridgeFacts(name=path.parent.name, vlans=able and filters_vlans(path))
         for path in sorted(settings.network_dir.glob("*/bridge"))
         if not path.parent.name.startswith(("virbr", NAT_BRIDGE))
     ]
@@ -89,6 +89,10 @@ class NodeNetworks:
         if not bridge or not (self._settings.network_dir / bridge / "bridge").is_dir():
             raise HypervisorError(f"this node has no bridge for network {port.network!r}")
         return bridge
+
+    def is_stopped(self, bridge: str) -> bool:
+        """Return whether a bridge is missing that ``bridge_of`` would create; needs no libvirt."""
+        return bridge.startswith(NAT_BRIDGE) and not (self._settings.network_dir / bridge).exists()
 
     def begin_removal(self) -> None:
         """Protect the networks that are created from now on from ``remove_unused``."""
@@ -284,7 +288,7 @@ def _nat_xml(name: str, bridge: str, nat: NatFacts) -> str:
     return str(etree.tostring(root, encoding="unicode"))
 
 
-def _filters_vlans(bridge: Path) -> bool:
+def filters_vlans(bridge: Path) -> bool:
     with contextlib.suppress(OSError):
         return (bridge / "vlan_filtering").read_text().strip() == "1"
     return False

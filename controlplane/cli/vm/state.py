@@ -26,6 +26,7 @@ def state_of(vm: VmView) -> str:
     notes = (
         "Waiting" if waits else status.phase,
         _io_fault(status),
+        "network disconnected" if _is_disconnected(status) else "",
         "moving" if status.migration else "",
         "node off" if status.node_off_since else unreachable,
         "" if adoption is None or adoption.stage == "managed" else "watched",
@@ -40,6 +41,11 @@ def _io_fault(status: VmStatusView) -> str:
     if fault is None or fault.code not in ("pool_full", "disk_io_error", "pool_stalled"):
         return ""
     return fault.detail.partition(":")[0]
+
+
+def _is_disconnected(status: VmStatusView) -> bool:
+    reasons = [condition.reason for condition in status.conditions]
+    return "nic_disconnected" in (*reasons, status.fault and status.fault.code)
 
 
 def node_of(vm: VmView) -> str:

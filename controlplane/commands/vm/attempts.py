@@ -39,6 +39,7 @@ from shared.derived.states import (
 from shared.derived.vm_properties import (
     CONNECTED,
     HELD_UP,
+    NICS_ATTACHED,
     PLACED,
     condition,
     import_hold,
@@ -241,4 +242,6 @@ def advance_attempt(status: VmStatus, event: AttemptEvent) -> VmStatus:
     assert status.attempt is not None, "only an attempt advances"
     state = advance(ATTEMPT_TRANSITIONS, status.attempt.state, event)
     status = replace(status, attempt=replace(status.attempt, state=state))
-    return without_condition(status, CONNECTED) if state is AttemptState.ENDED else status
+    if state is not AttemptState.ENDED:
+        return status
+    return without_condition(without_condition(status, CONNECTED), NICS_ATTACHED)

@@ -45,6 +45,7 @@ from controlplane.commands.vm.outside_changes import (
     with_differences,
     with_reported_files,
 )
+from controlplane.commands.vm.tap_reports import observe_taps
 from shared.derived.states import (
     IO_FAULTS,
     RUNNING_POWERS,
@@ -102,6 +103,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             return
         if vm.status.unproven is not None or is_of_before_restore(transaction, self.report):
             return
+        vm = observe_taps(transaction, vm, self.report)
         if is_watched(vm):
             managed = observe_adopted(transaction, vm, self.report, self.by)
             if managed is None:

@@ -172,6 +172,15 @@ RULES: tuple[AlertRule, ...] = (
         summary="VMs that have failed to start for five minutes: {value}",
     ),
     AlertRule(
+        name="vms_disconnected",
+        figure="novacron_disconnected_vms",
+        above=0,
+        # A restart of a node's networking takes seconds, and its agent then reattaches the taps.
+        for_s=MINUTE_S,
+        severity=Severity.CRITICAL,
+        summary="Running VMs that are disconnected from their bridge: {value}",
+    ),
+    AlertRule(
         name="foreign_writes",
         figure="novacron_foreign_writes_total",
         each_its_own=True,

@@ -19,6 +19,7 @@ from shared.derived.vm_properties import (
     HELD_BACK,
     HELD_UP,
     LOCATED,
+    NICS_ATTACHED,
     ON_ITS_NODE,
     PLACED,
     SETTINGS_KNOWN,
@@ -46,6 +47,7 @@ _CODES = {
     CONNECTED: FindingCode.VM_NOT_CONNECTED,
     FILTERED: FindingCode.VM_NOT_FILTERED,
     PLACED: FindingCode.VM_UNPLACED,
+    NICS_ATTACHED: FindingCode.VM_NOT_CONNECTED,
     LOCATED: FindingCode.VM_DATA_UNREACHABLE,
     RECOVERED: FindingCode.VM_UNPROVEN,
     SETTINGS_KNOWN: FindingCode.VM_CHANGED_BY_RESTORE,
@@ -61,6 +63,7 @@ _REMEDIES = {
     FILTERED: "the node retries by itself; see docs/bridge-firewall.md",
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
+    NICS_ATTACHED: "repair its bridge, or migrate it; see docs/runbooks/vms-disconnected.md",
     RECOVERED: f"novacron vm show {NAME}; see docs/disaster-recovery.md",
     SETTINGS_KNOWN: "until then it cannot start or migrate; see docs/containers.md",
     ON_ITS_NODE: f"migrate it back, or novacron vm locate {NAME} NODE; see docs/adoption.md",
@@ -93,6 +96,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, TPM_RUNNING, FindingVerdict.FAILED)
     if condition(vm, FILTERED) is not None and not _is_stopped(vm):
         yield _of_condition(vm, FILTERED, FindingVerdict.FAILED)
+    if condition(vm, NICS_ATTACHED) is not None and (is_watched(vm) or not _is_stopped(vm)):
+        yield _of_condition(vm, NICS_ATTACHED, FindingVerdict.FAILED)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
     if vm.deleting or is_watched(vm) or is_displaced(vm):

@@ -35,7 +35,7 @@ from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.messages.samples import Sample
 from shared.messages.vault import VaultPlace
-from shared.parts.attachments import PoolFile
+from shared.parts.attachments import PoolFile, Port
 from shared.parts.ovn import OvnFacts
 from tests.sim.components.libvirtd import Libvirtd, Observer
 from tests.sim.components.process import Process, never_mind, outside
@@ -211,6 +211,11 @@ class ProcessHypervisor:
 
     async def ovn(self) -> OvnFacts | None:
         return self._libvirtd._state.ovn_facts()
+
+    async def check_taps(
+        self, name: str, generation: int | None, ports: tuple[Port, ...]
+    ) -> str | None:
+        return self._libvirtd._state.tap_fault(name)
 
     async def domains(self) -> tuple[DomainInfo, ...]:
         return await self._calls.quick(lambda driver: driver.domains())

@@ -20,6 +20,8 @@ groups:
         expr: max by (node, pool) (last_over_time(novacron_pool_capacity_bytes[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:stuck_vms
         expr: max by (phase) (last_over_time(novacron_stuck_vms[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:disconnected_vms
+        expr: max(last_over_time(novacron_disconnected_vms[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:hardware_failing
         expr: max by (node, kind, part, counter, before) (last_over_time(novacron_hardware_failing[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:node_duplicate
@@ -143,6 +145,14 @@ groups:
         annotations:
           summary: "VMs that have failed to start for five minutes: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/vms-not-starting.md
+      - alert: NovaCronVmsDisconnected
+        expr: novacron:disconnected_vms > 0
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "Running VMs that are disconnected from their bridge: {{ $value | printf `%.0f` }}"
+          runbook_url: docs/runbooks/vms-disconnected.md
       - alert: NovaCronForeignWrites
         expr: max(increase(novacron_foreign_writes_total[1h])) > 0
         labels:

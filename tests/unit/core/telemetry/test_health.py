@@ -346,6 +346,14 @@ async def test_nodes_that_send_their_samples_here() -> None:
     assert await world.rows("node_usage_memory_pressure_percent") == {n1: 30}
 
 
+async def test_guests_without_their_bridge_are_counted() -> None:
+    world = Watched()
+    vm_id = world.running("web-1")
+    for fault, count in (("", 0), ("bridge br0 is down", 1), ("", 0)):
+        world.report(vm_id, ObservedPower.RUNNING, tap_fault=fault)
+        assert await world.rows("disconnected_vms") == {(): count}
+
+
 async def test_emulated_guests_count_where_there_is_kvm() -> None:
     world = Watched()
     world.running("web-1")

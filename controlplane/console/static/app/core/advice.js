@@ -18,6 +18,11 @@ export const FAULTS = {
     tab: "placement",
     link: "See the nodes",
   },
+  nic_disconnected: {
+    text: "The node reconnects the guest automatically once the bridge works again. Otherwise, migrate the VM.",
+    tab: "network",
+    link: "See NICs",
+  },
   node_silent: {
     text: "Check the server. If it is powered off, confirm that on the node's page so that its VMs can restart elsewhere.",
   },

@@ -43,6 +43,9 @@ export function Phase({ vm }) {
     const title = `as of ${fullTime(vm.cloud_as_of)}; its cloud does not answer`;
     return h(Badge, { look: "warn", icon: "alert", title }, `${vm.phase}?`);
   }
+  if (vm.waits?.code === "nic_disconnected" && vm.phase === "Running") {
+    return h(Badge, { look: "bad", icon: "alert", title: vm.waits.message }, "Disconnected");
+  }
   const [look, icon] = PHASES[vm.phase] ?? ["idle", "dot"];
   return h(Badge, { look, icon }, vm.phase);
 }
