@@ -73,6 +73,13 @@ def command_lines() -> Iterator[CommandLine]:
             yield from (CommandLine(file, words, False) for words in _commands(span))
 
 
+def commands_in_blocks(document: str) -> Iterator[tuple[str, ...]]:
+    """Yield the commands of a document's blocks, in order."""
+    for block in _parted(document)[1]:
+        for line in _lines(block):
+            yield from _commands(line)
+
+
 def advised_commands() -> Iterator[CommandLine]:
     """Yield the commands that the product's source names, with the words that follow them."""
     scripts = (ROOT / "controlplane/console/static/app").rglob("*.js")

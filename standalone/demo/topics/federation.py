@@ -63,7 +63,7 @@ async def _running_member(clock: DemoClock) -> AsyncIterator[SimulatedCluster]:
         await serving
 
 
-class _MarkRestored:
+class MarkRestored:
     def decide(self, transaction: Transaction) -> None:
         cluster, now = transaction.cluster(), transaction.now
         assert cluster is not None, "it has VMs"
@@ -79,7 +79,7 @@ async def _join(hub: Builder, member: Builder, password: str) -> None:
     for name in VMS:
         await member.post("/vms", ANALYTICS, name=name, template="tiny")
     await member.request("PATCH", f"/vms/{VMS[-1]}", {"expiry": {"for_s": 86400}}, ANALYTICS)
-    await member.cluster.control_plane.context().execute(_MarkRestored())
+    await member.cluster.control_plane.context().execute(MarkRestored())
     offer = await member.post("/federation/join-tokens", same=[ANALYTICS])
     labels = {"region": "south"}
     await hub.post("/cells", name=MEMBER, hub_name=HUB, token=offer["token"], labels=labels)

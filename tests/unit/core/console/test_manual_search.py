@@ -48,6 +48,14 @@ FIRST_RESULTS = {
     "syslog": "sinks",
     "troubleshooting": "troubleshooting",
     "error codes": "problems",
+    "host updates": "hosts",
+    "reboot node": "hosts",
+    "shut down cluster": "hosts",
+    "change ip of node": "hosts",
+    "guest agent": "use-vms",
+    "convert to template": "use-vms",
+    "trim discard": "storage",
+    "start order": "hosts",
 }
 
 
