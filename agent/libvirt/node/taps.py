@@ -23,8 +23,9 @@ from agent.hypervisor.port import DomainListener
 from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import ConnectionPool
 from agent.libvirt.domains.hung import xml_of
-from agent.libvirt.domains.lifecycle import check_generation, find_domain, read_note
+from agent.libvirt.domains.lifecycle import check_generation, find_domain
 from agent.libvirt.node.networks import NodeNetworks, filters_vlans
+from agent.libvirt.node.tap_repair import read_detours, reattach
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.parts.attachments import Port
 
@@ -32,8 +33,6 @@ log = logging.getLogger("agent.libvirt.taps")
 
 # While all is well, a poll lists each bridge's ports once, and does not call libvirt.
 POLL_PERIOD_S = 3.0
-# A note in the running domain, with the original settings of NICs that are being reattached.
-DETOUR_NOTE = "https://novacron.dev/xmlns/detour/1"
 _STARTING = [libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP]
 _IFF_UP = 0x1
 _DETACHED = "its tap is not attached to its bridge"
@@ -131,8 +130,6 @@ class LibvirtTaps:
     def _repair(
         self, name: str, generation: int, ports: tuple[Port, ...], connection: libvirt.virConnect
     ) -> tuple[Tap, ...]:
-        from agent.libvirt.node.tap_repair import reattach
-
         domain = find_domain(connection, name)
         if domain is None:
             return ()
@@ -142,7 +139,7 @@ class LibvirtTaps:
                 if port.nat is not None and nat_bridge(port.network) == tap.bridge:
                     self._networks.bridge_of(connection, port)
             if fault_of(self._devices, tap) == _DETACHED:
-                reattach(domain, tap)
+                reattach(domain, tap.mac)
                 log.warning("%s: tap %s was reattached to bridge %s", name, tap.name, tap.bridge)
         return _read_taps(connection, name)
 
@@ -168,13 +165,6 @@ def fault_of(devices: Path, tap: Tap) -> str:
     if master not in (tap.bridge, DETOUR_BRIDGE):
         return f"its tap {tap.name} is in {master} instead of bridge {tap.bridge}"
     return _DETACHED if tap.unfinished or master == DETOUR_BRIDGE else ""
-
-
-def read_detours(domain: libvirt.virDomain) -> dict[str, dict[str, str]]:
-    """Return the entries of a running domain's ``DETOUR_NOTE`` by MAC."""
-    note = read_note(domain, DETOUR_NOTE)
-    nics = () if note is None else etree.fromstring(note)
-    return {str(nic.get("mac")): {str(k): str(v) for k, v in nic.items()} for nic in nics}
 
 
 def _read_taps(connection: libvirt.virConnect, name: str) -> tuple[Tap, ...]:

@@ -1,4 +1,4 @@
-"""Records in a condition that a running guest's security groups are not enforced on its node."""
+"""Records in conditions that a guest's security groups are not enforced, or its taps detached."""
 
 from __future__ import annotations
 
@@ -6,8 +6,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import FILTERED, condition, filtered_nics
+from shared.derived.vm_properties import FILTERED, NICS_ATTACHED, condition, filtered_nics
 from shared.messages.protocol import VmReport
 from shared.model import Condition, ObservedPower, Vm
 
@@ -30,4 +31,30 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     if status != vm.status:
         vm = replace(vm, status=status)
         transaction.put(vm)
+    return vm
+
+
+def observe_taps(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
+    """Write and return the VM with the condition that its node's report calls for."""
+    fault = report.tap_fault
+    if fault is None:
+        return vm
+    known = condition(vm, NICS_ATTACHED)
+    if not fault and known is not None:
+        status = without_condition(vm.status, NICS_ATTACHED)
+    elif fault and report.power in RUNNING_POWERS and has_level(transaction, REVIEW_LEVEL):
+        noted = Condition(
+            type=NICS_ATTACHED,
+            status=False,
+            reason="nic_disconnected",
+            message=f"its guest is disconnected from its network: {fault}",
+            since=transaction.now if known is None else known.since,
+        )
+        if noted == known:
+            return vm
+        status = with_condition(vm.status, noted)
+    else:
+        return vm
+    vm = replace(vm, status=status)
+    transaction.put(vm)
     return vm

@@ -34,7 +34,7 @@ from controlplane.commands.vm.attempts import advance_attempt, end_lost_attempt,
 from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
-from controlplane.commands.vm.firewall_reports import observe_firewall
+from controlplane.commands.vm.firewall_reports import observe_firewall, observe_taps
 from controlplane.commands.vm.next_size import (
     failed_by_size,
     sized_at_end,
@@ -45,7 +45,6 @@ from controlplane.commands.vm.outside_changes import (
     with_differences,
     with_reported_files,
 )
-from controlplane.commands.vm.tap_reports import observe_taps
 from shared.derived.states import (
     IO_FAULTS,
     RUNNING_POWERS,
