@@ -30,6 +30,7 @@ from tests.lab.nodes import LightNode, entering
 from tests.lab.state import (
     OVN_CONNTRACK,
     OVN_DAEMONS,
+    OVN_GATEWAY,
     OVN_RECONNECT,
     OVN_UPLINKS,
     anchor_program,
@@ -93,9 +94,10 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
         f"ovn-controller to make {node.name}'s {INTEGRATION_BRIDGE}",
     )
     node.inside(_RECORD).write_text(json.dumps({"settings": settings}))
-    _start_role_program(node, OVN_RECONNECT, str(_RECORD), link)
-    _start_role_program(node, OVN_CONNTRACK, "netdev", link)
-    _start_role_program(node, OVN_UPLINKS, f"{UPLINK}={GUEST_BRIDGE}", link)
+    _start_role_program(node, OVN_RECONNECT, link, str(_RECORD))
+    _start_role_program(node, OVN_CONNTRACK, link, "netdev")
+    _start_role_program(node, OVN_UPLINKS, link, f"{UPLINK}={GUEST_BRIDGE}")
+    _start_role_program(node, OVN_GATEWAY, link)
     link.wait_for(
         ovn_program(node.name, OVN_UPLINKS),
         lambda: "LOWER_UP" in attempt(*inside, "ip", "link", "show", uplink_port(UPLINK)).stdout,
@@ -143,10 +145,10 @@ def _start_daemon(node: LightNode, daemon: str, link: SupervisorLink) -> None:
     _start(node, daemon, (daemon, *_ARGUMENTS[daemon], *options), link)
 
 
-def _start_role_program(node: LightNode, name: str, argument: str, link: SupervisorLink) -> None:
+def _start_role_program(node: LightNode, name: str, link: SupervisorLink, *arguments: str) -> None:
     program = NODE_CONFIG_DIR / f"{name.replace('-', '_')}.py"
     shutil.copyfile(ROLE_PROGRAMS / program.name, node.inside(program))
-    _start(node, name, (runtime.python(), "-I", "-S", str(program), argument), link)
+    _start(node, name, (runtime.python(), "-I", "-S", str(program), *arguments), link)
 
 
 def _start(node: LightNode, name: str, command: Sequence[str], link: SupervisorLink) -> None:

@@ -23,9 +23,9 @@ SUPERVISOR = "supervisor"
 OVN_DAEMONS = ("ovsdb-server", "ovs-vswitchd", "ovn-controller")
 # The role's own program beside them, which has ovn-controller find a new leader at once.
 OVN_RECONNECT = "ovn-reconnect"
-# And those that limit connection tracking, and connect the bridge for guests to Open vSwitch.
-OVN_CONNTRACK, OVN_UPLINKS = "ovn-conntrack", "ovn-uplinks"
-OVN_PROGRAMS = (*OVN_DAEMONS, OVN_RECONNECT, OVN_CONNTRACK, OVN_UPLINKS)
+# And those for connection tracking, for the uplink, and for the routers of an active gateway.
+OVN_CONNTRACK, OVN_UPLINKS, OVN_GATEWAY = "ovn-conntrack", "ovn-uplinks", "ovn-gateway"
+OVN_PROGRAMS = (*OVN_DAEMONS, OVN_RECONNECT, OVN_CONNTRACK, OVN_UPLINKS, OVN_GATEWAY)
 
 
 class ProgramPid(Struct, frozen=True, kw_only=True):

@@ -20,6 +20,7 @@ import pytest
 from tests.lab.layout import GUEST_BRIDGE, UPLINK
 from tests.lab.outside_host import outside_host
 from tests.lab.own_network import network_of
+from tests.lab.scenarios.open_flows import GUESTS, OpenFlows
 from tests.machines.cluster import Cluster
 from tests.machines.emulator import M1, M2, NODES, UPLINK_SUBNET, Machine, wait_for
 from tests.machines.guests import Guest, tiny_guest
@@ -142,6 +143,42 @@ def test_router_leads_out_and_in_through_groups_and_a_balancer(
     # The closed port has had a server all along.
     cluster.novacron("security-group set web --allow tcp:81")
     wait_for(lambda: outside.fetch(floating, 81), "the new rule")
+    cluster.defer("load-balancer rm web --yes")
+    for resource in (f"floating-ip rm {floating}", f"floating-ip rm {balanced}", "network rm app"):
+        cluster.defer(f"{resource} --yes")
+    for resource in ("router rm edge", "network rm public", "security-group rm web"):
+        cluster.defer(f"{resource} --yes")
+
+
+def test_open_flows_follow_floating_ips_backends_and_the_next_hop(
+    cluster: Cluster, outside: Outside
+) -> None:
+    public = f"--subnet {UPLINK_SUBNET}.0/24 --first {UPLINK_SUBNET}.100 --last {UPLINK_SUBNET}.120"
+    cluster.novacron(f"network create public --uplink {UPLINK} {public} --gateway {OUTSIDE}")
+    cluster.novacron("router create edge --outside public")
+    cluster.novacron("network create app --overlay --subnet 10.0.0.0/24 --router edge")
+    cluster.novacron("security-group create web --allow tcp:80 --allow udp")
+    for name, machine in zip(GUESTS, NODES, strict=True):
+        options = f"{tiny_guest('nova.talk=5 nova.dhcp=eth0')} --nic app --label app=web"
+        cluster.create_vm(name, machine, f"{options} --group web")
+    guests = {name: cluster.guest(name) for name in GUESTS}
+    for name, guest in guests.items():
+        guest.run(
+            "until ip route add default via 10.0.0.1; do sleep 1; done; "
+            f"printf '#!/bin/sh\\necho {name}\\nexec cat\\n' >/greet; chmod +x /greet; "
+            "nc -ll -p 80 -e /greet </dev/null >/dev/null 2>&1 &"
+        )
+    floating = shown(cluster, "floating-ip create public --vm web-1")["address"]
+    balanced = shown(cluster, "floating-ip create public")["address"]
+    cluster.novacron(f"load-balancer create web --on {balanced} --port 80 --to app=web")
+    flows = OpenFlows(
+        cluster.api, outside.pid, OUTSIDE, lambda name, command: guests[name].run(command), wait_for
+    )
+
+    flows.check_replaced_upstream("web-2")
+    flows.check_moved_floating_ip(floating, balanced)
+    flows.check_removed_backend(balanced)
+
     cluster.defer("load-balancer rm web --yes")
     for resource in (f"floating-ip rm {floating}", f"floating-ip rm {balanced}", "network rm app"):
         cluster.defer(f"{resource} --yes")

@@ -37,7 +37,7 @@ from controlplane.state import ClusterState
 from shared.derived.vm_properties import has_moved
 from shared.model import Node, Vm
 from shared.parts.attachments import Port, bare_address
-from shared.parts.firewall import FirewallRule
+from shared.parts.firewall import FirewallRule, IpProtocol
 from shared.records.network.routers import (
     PROTECTED_HOSTS,
     FloatingIp,
@@ -191,7 +191,15 @@ def _balancers(
         if (floating_ip := state.find(FloatingIp, balancer.floating_ip)) is None:
             continue
         active = {vm.id: port for vm, port in backends_of(state, balancer, behind)}
-        members = ((vm, port) for vm, port in behind if vm.member and selects(balancer, vm))
+        inactive = {
+            vm.id: port
+            for vm, port in behind
+            if vm.member and selects(balancer, vm) and vm.id not in active
+        }
+        # OVN moves the UDP flows of a removed backend, but not those of one that fails its check.
+        failing = [vm_id for vm_id in active if not balancer.health.get(vm_id, True)]
+        if balancer.protocol is IpProtocol.UDP and balancer.check_s and len(failing) < len(active):
+            inactive |= {vm_id: active.pop(vm_id) for vm_id in failing}
         balancers.append(
             Balancer(
                 id=balancer.id,
@@ -201,7 +209,7 @@ def _balancers(
                 target_port=balancer.target_port,
                 check_s=balancer.check_s,
                 backends=_backends(active.values(), ports),
-                inactive=_backends((port for vm, port in members if vm.id not in active), ports),
+                inactive=_backends(inactive.values(), ports),
             )
         )
     return tuple(balancers)

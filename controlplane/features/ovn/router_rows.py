@@ -164,6 +164,7 @@ def _add_outer_port(rows: RowSet, name: str, outer: OuterPort) -> Reference:
     _add_switch_port(
         rows, outer.switch, name, {"requested-tnl-key": key, "nat-addresses": "router"}
     )
+    # The role's ovn_gateway.py recognizes this port by its key and its MAC.
     return _add_router_port(
         rows,
         name,
@@ -208,6 +209,12 @@ def _add_balancer(rows: RowSet, balancer: Balancer, *, can_probe: bool = True) -
     targets = (f"{bare_address(b.address)}:{balancer.target_port}" for b in balancer.backends)
     # With a hash of these, every gateway chooses the same backend. OVN 23.03 has no UDP ports here.
     fields = ("ip_dst", "ip_src", "tp_dst", "tp_src") if balancer.protocol is IpProtocol.TCP else ()
+    # While all backends fail, clients retry: a migration makes a check fail for a moment.
+    options = {"reject": "false" if balancer.backends else "true"}
+    if balancer.protocol is IpProtocol.UDP:
+        # A flow would stay with a removed backend for as long as its client sends. TCP connections
+        # are left to finish.
+        options["ct_flush"] = "true"
     return rows.add(
         "Load_Balancer",
         balancer.id,
@@ -215,8 +222,7 @@ def _add_balancer(rows: RowSet, balancer: Balancer, *, can_probe: bool = True) -
         protocol=balancer.protocol.value,
         vips=map_of({frontend: ",".join(targets)}),
         selection_fields=("set", fields),
-        # While all backends fail, clients retry: a migration makes a check fail for a moment.
-        options=map_of({"reject": "false" if balancer.backends else "true"}),
+        options=map_of(options),
         health_check=("set", tuple(checks)),
         ip_port_mappings=map_of(sources),
     )

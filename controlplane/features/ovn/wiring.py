@@ -78,7 +78,7 @@ class Backend(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class Balancer(Struct, frozen=True, kw_only=True, gc=False):
-    """``inactive`` backends get no new connections, but are checked and keep established ones."""
+    """``inactive`` backends get no new connections, but are checked and keep those of TCP."""
 
     id: str
     address: str

@@ -56,7 +56,7 @@ nc -ll -p {CLOSED} -e /greet </dev/null >/dev/null 2>&1 &
 class RouterCluster(OvnCell):
     def __init__(self, lab: Lab, outside_pid: int) -> None:
         super().__init__(lab)
-        self._outside_pid = outside_pid
+        self.outside_pid = outside_pid
 
     def call(self, request: str, body: object = None) -> Any:
         """Send a request such as ``GET routers/edge``. Raises CliError."""
@@ -90,14 +90,14 @@ class RouterCluster(OvnCell):
     def outside_socket(
         self, kind: int = socket.SOCK_STREAM, protocol: int = 0, family: int = socket.AF_INET
     ) -> socket.socket:
-        with network_of(self._outside_pid):
+        with network_of(self.outside_pid):
             made = socket.socket(family, kind, protocol)
         made.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         made.settimeout(LIMIT_S)
         return made
 
     def on_outside_host(self, *command: str) -> None:
-        run("nsenter", "--target", self._outside_pid, "--net", *command)
+        run("nsenter", "--target", self.outside_pid, "--net", *command)
 
     def greeting(self, address: str, port: int = ECHO) -> str:
         """Return the name of the guest that answers the outside host; empty if none does."""

@@ -27,8 +27,10 @@ from tests.worlds.contract.switch_node import Host, losing_nothing
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
-UNITS = ("novacron-ovn-reconnect", "novacron-ovn-conntrack", "novacron-ovn-uplinks")
-TRACES = "ls /sys/class/net /etc/systemd/system /usr/local/lib/novacron | grep -E '^nc|uplinks'"
+UNITS = tuple(f"novacron-ovn-{name}" for name in ("reconnect", "conntrack", "uplinks", "gateway"))
+TRACES = (
+    "ls /sys/class/net /etc/systemd/system /usr/local/lib/novacron | grep -E '^nc|uplinks|gateway'"
+)
 IDENTITY = f"cat /sys/class/net/{GUEST_BRIDGE}/{{address,mtu}}"
 
 
@@ -97,7 +99,7 @@ def test_uplink_is_added_and_removed_without_a_lost_packet(lab: FullLab) -> None
         assert main_pids(node, *UNITS) == pids
 
         play(lab, {})
-        assert play(lab, {UPLINK: GUEST_BRIDGE}, "--check").changed == {node.name: 2}
+        assert play(lab, {UPLINK: GUEST_BRIDGE}, "--check").changed == {node.name: 4}
         assert node.attempt(TRACES).stdout == ""
         assert "ncbr" not in node.run("ovs-vsctl list Open_vSwitch; ovs-vsctl list-br")
         play(lab, {UPLINK: GUEST_BRIDGE})
@@ -133,4 +135,4 @@ def test_removal_of_ovn_takes_the_uplink_along(lab: FullLab) -> None:
         play(lab, {}, ovn=False)
     left = node.attempt(f"{TRACES}; ls /usr/local/lib/novacron; which ovs-vsctl").stdout
     assert left.split() == ["novacron-hardware.sh"]
-    assert main_pids(node, *UNITS) == ["0"] * 3
+    assert main_pids(node, *UNITS) == ["0"] * len(UNITS)

@@ -14,6 +14,7 @@ import pytest
 
 from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN, UPLINK, LabError
 from tests.lab.outside_host import OUTSIDE_ADDRESS
+from tests.lab.scenarios.open_flows import OpenFlows
 from tests.lab.scenarios.ovn_cell import MIGRATION_TRIES_MAX
 from tests.lab.scenarios.router_cluster import (
     BALANCED,
@@ -199,6 +200,35 @@ def test_balancer_leaves_out_a_backend_that_fails(cluster: RouterCluster) -> Non
     cluster.start_server("web-1")
     until(lambda: backend_states(cluster) == healthy, "the recovery")
     until(lambda: answering(cluster) == {"web-1", "web-2"}, "the backend to return")
+
+
+@pytest.fixture
+def flows(cluster: RouterCluster) -> Iterator[OpenFlows]:
+    def in_guest(name: str, command: str) -> str:
+        return cluster.guest(name).run(command)
+
+    cluster.call("PATCH security-groups/web", {"add": ["udp"], "add_out": ["udp"]})
+    yield OpenFlows(cluster.api, cluster.outside_pid, OUTSIDE_ADDRESS, in_guest, until)
+    cluster.call("PATCH security-groups/web", {"remove": ["udp"], "remove_out": ["udp"]})
+
+
+def test_open_flows_follow_a_floating_ip(cluster: RouterCluster, flows: OpenFlows) -> None:
+    cluster.call(f"PATCH floating-ips/{WEB_2}", {"vm": None})
+    try:
+        flows.check_moved_floating_ip(WEB_1, BALANCED)
+    finally:
+        for address, name in ((WEB_1, "web-1"), (WEB_2, "web-2")):
+            cluster.call(f"PATCH floating-ips/{address}", {"vm": name})
+    until(lambda: cluster.greeting(WEB_1) == "web-1" and cluster.greeting(WEB_2), "both addresses")
+
+
+def test_udp_flow_leaves_a_removed_backend(cluster: RouterCluster, flows: OpenFlows) -> None:
+    flows.check_removed_backend(BALANCED)
+    until(lambda: answering(cluster) == {"web-1", "web-2"}, "the backend to return")
+
+
+def test_router_finds_the_new_mac_of_its_next_hop(flows: OpenFlows) -> None:
+    flows.check_replaced_upstream("db")
 
 
 def open_connections(cluster: RouterCluster, stack: ExitStack) -> dict[str, socket.socket]:

@@ -97,7 +97,7 @@
 
     - name: Set up the services beside OVN
       ansible.builtin.include_tasks:
-        file: "{{ 'ovn_service_remove.yml' if agent_ovn_service == 'uplinks' and not agent_uplinks else 'ovn_service.yml' }}"
+        file: "{{ 'ovn_service_remove.yml' if agent_ovn_service in ['uplinks', 'gateway'] and not agent_uplinks else 'ovn_service.yml' }}"
       loop: "{{ agent_ovn_services | list }}"
       loop_control:
         loop_var: agent_ovn_service

@@ -1,5 +1,5 @@
 ---
-# `agent_ovn_service` is reconnect, conntrack or uplinks. Their restart interrupts no traffic.
+# `agent_ovn_service` is a key of `agent_ovn_services`. A restart interrupts no traffic.
 - name: Copy the program of {{ agent_ovn_service_unit }}
   ansible.builtin.copy:
     src: "{{ agent_ovn_service_program | basename }}"

@@ -33,6 +33,9 @@ agent_ovn_services:
   uplinks:
     description: connects the uplinks' bridges to Open vSwitch
     arguments: "{{ agent_uplinks | dictsort | map('join', '=') | join(' ') }}"
+  gateway:
+    description: updates the routers' tracked connections and ARP entries
+    arguments: ""
 agent_ovn_program_dir: /usr/local/lib/novacron
 agent_ovn_service_program: "{{ agent_ovn_program_dir }}/ovn_{{ agent_ovn_service }}.py"
 agent_ovn_service_unit: novacron-ovn-{{ agent_ovn_service }}

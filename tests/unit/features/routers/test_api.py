@@ -9,9 +9,14 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.routing import BACKENDS_MAX
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
+from controlplane.features.ovn.projection import wiring_of
+from controlplane.features.ovn.router_rows import add_router
+from controlplane.features.ovn.rows import RowSet, row_uuid
+from controlplane.features.ovn.wiring import LogicalRouter
 from controlplane.features.routers.commands.load_balancers import NoteBackendHealth
 from shared.model import Vm
 from shared.parts.ovn import OvnService, OvnState
+from shared.records.network.routers import PROTECTED_HOSTS, ProtectedHosts
 from shared.records.vm_groups import VmGroup
 from tests.worlds.api.world import BORN, new_vm
 from tests.worlds.features.routing import PUBLIC
@@ -218,6 +223,36 @@ async def test_balancer_needs_a_router_only_if_several_fit(world: RoutingApiWorl
     second = BALANCER | {"name": "second", "port": 80}
     assert "/router" in await world.faults("POST load-balancers", second | {"router": "other"})
     assert (await world.call("POST load-balancers", second))["router"] == "edge"
+
+
+@pytest.mark.parametrize(
+    ("protocol", "health", "serving"),
+    [
+        ("udp", (True, False), 1),
+        ("udp", (False,), 1),
+        ("udp", (False, False), 2),
+        ("tcp", (True, False), 2),
+    ],
+)
+async def test_only_udp_flows_are_moved_from_a_failing_backend(
+    world: RoutingApiWorld, protocol: str, health: tuple[bool, ...], serving: int
+) -> None:
+    vm_ids = [(await world.member(name, app="web")).id for name in "ab"]
+    await floating_ip(world)
+    made = await world.call("POST load-balancers", BALANCER | {"protocol": protocol, "check_s": 5})
+    world.state.put(ProtectedHosts(id=PROTECTED_HOSTS), world.state.revision)
+    results = dict(zip(vm_ids, health, strict=False))
+    world.apply(NoteBackendHealth(balancer_id=made["id"], target_port=443, health=results))
+
+    rows = RowSet()
+    for key, item in wiring_of(world.state).policy.items():
+        if isinstance(item, LogicalRouter):
+            add_router(rows, key, item)
+
+    _, row = rows.rows[row_uuid(made["id"])]
+    assert len(dict(row["vips"][1])[f"{FIRST_FREE}:443"].split(",")) == serving
+    assert (("ct_flush", "true") in row["options"][1]) == (protocol == "udp")
+    assert (row_uuid(f"{made['id']}/checked") in rows.rows) == (serving == 1)
 
 
 async def test_balancer_shows_failing_and_blocked_backends(world: RoutingApiWorld) -> None:

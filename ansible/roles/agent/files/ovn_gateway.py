@@ -1,0 +1,167 @@
+"""Corrects what OVN's routers have cached, on the node that is their active gateway.
+
+    ovn_gateway.py
+
+OVN never removes the tracked connections of a floating IP, so open flows would stay with a VM that
+has lost the address. It also never asks again for the MAC of an outside host. This program reads
+the routers from the flows of Open vSwitch, flushes such connections, and repeats the ARP requests.
+docs/decisions/0063-routers.md says why OVN's own options are not used.
+"""
+
+from __future__ import annotations
+
+import re
+import socket
+import struct
+import subprocess
+import sys
+import time
+from pathlib import Path
+from typing import NamedTuple
+
+BRIDGE = "br-int"
+OVN_RUN_DIR = Path("/run/ovn")
+PERIOD_S = 2.0
+PROBE_PERIOD_S = 10.0
+# ARP requests are broadcasts. With more neighbours, each is probed less often.
+PROBES_PER_PERIOD_MAX = 100
+ANSWER_LIMIT_S = 30
+# The control plane gives a router's outside port this key, and a MAC that ends with its address.
+OUTSIDE_PORT = 2
+_PORT = rf"reg14={OUTSIDE_PORT:#x},metadata=(0x\w+)"
+# OVN's tables for a packet's admission, its output, and the lookup of a learned MAC.
+_ADMISSION = re.compile(rf"table=8, .*{_PORT},dl_dst=(06:6e:[\w:]+) ")
+_OUTPUT_TABLE = 65
+_NEIGHBOUR = re.compile(rf"table=67, .*arp,reg0=(0x\w+),{_PORT},")
+_DNAT = re.compile(rf"{_PORT},nw_dst=([\d.]+) actions=ct\(commit,.*nat\(dst=([\d.]+)\)")
+
+# The fields of a connection's original direction, and of its replies.
+ConnectionFilter = tuple[str, str]
+
+
+class Router(NamedTuple):
+    """``floating`` has each floating IP with its VM's address."""
+
+    mac: bytes
+    floating: set[tuple[str, str]]
+    neighbours: set[bytes]
+
+
+def parse_routers(flows: str) -> dict[str, Router]:
+    """Return the routers that this node is the active gateway of, by their keys."""
+    routers = {
+        key: Router(bytes.fromhex(mac.replace(":", "")), set(), set())
+        for key, mac in _ADMISSION.findall(flows)
+    }
+    for key, floating_ip, vm in _DNAT.findall(flows):
+        if key in routers:
+            routers[key].floating.add((floating_ip, vm))
+    for address, key in _NEIGHBOUR.findall(flows):
+        if key in routers:
+            routers[key].neighbours.add(int(address, 16).to_bytes(4))
+    return routers
+
+
+def stale_connections(before: Router, after: Router) -> set[ConnectionFilter]:
+    """Return the connections whose address translation a change of floating IPs has outdated."""
+    stale = set()
+    for floating_ip, vm in before.floating - after.floating:
+        stale.add((f"ct_nw_dst={floating_ip}", f"ct_nw_src={vm}"))
+        stale.add((f"ct_nw_src={vm}", f"ct_nw_dst={floating_ip}"))
+    # UDP flows from the router's address would collide with those that peers send to the new one.
+    source = socket.inet_ntoa(after.mac[2:])
+    for _, vm in after.floating - before.floating:
+        stale.add((f"ct_nw_src={vm},ct_nw_proto={socket.IPPROTO_UDP}", f"ct_nw_dst={source}"))
+    return stale
+
+
+class ConnectionFlusher:
+    def __init__(self) -> None:
+        # A router that has left stays here: its connections are still tracked when it returns.
+        self._known: dict[str, Router] = {}
+        self._flushed_once: set[ConnectionFilter] = set()
+
+    def flush(self, routers: dict[str, Router]) -> None:
+        """Flush stale connections. Raises OSError; the next call then tries again.
+
+        Each is flushed in two calls, since the datapath's cache can track it again for a moment.
+        """
+        stale: set[ConnectionFilter] = set()
+        for key, router in routers.items():
+            stale |= stale_connections(self._known.get(key, router), router)
+        for original, reply in sorted(stale | self._flushed_once):
+            _ofctl("ct-flush", BRIDGE, original, reply)
+        self._known |= routers
+        self._flushed_once = stale
+
+
+class NeighbourProber:
+    def __init__(self) -> None:
+        self._queue: list[tuple[str, bytes]] = []
+        self._due_s = 0.0
+
+    def probe(self, routers: dict[str, Router]) -> None:
+        """Send the ARP requests that are due; OVN learns from the replies. Raises OSError."""
+        if not self._queue and time.monotonic() >= self._due_s:
+            self._due_s = time.monotonic() + PROBE_PERIOD_S
+            self._queue = [(key, host) for key in routers for host in routers[key].neighbours]
+        batch = self._queue[:PROBES_PER_PERIOD_MAX]
+        del self._queue[:PROBES_PER_PERIOD_MAX]
+        lines = [_arp_request(key, routers[key].mac, host) for key, host in batch if key in routers]
+        # Outdated flows may have a router that has moved, whose traffic a request would draw here.
+        if lines and _has_current_flows():
+            _ofctl("bundle", BRIDGE, "-", stdin="".join(lines))
+
+
+def main() -> None:
+    flusher, prober = ConnectionFlusher(), NeighbourProber()
+    logged = ""
+    while True:
+        error = ""
+        try:
+            flows = _ofctl("--no-stats", "dump-flows", BRIDGE, f"reg14={OUTSIDE_PORT}")
+            routers = parse_routers(flows)
+            flusher.flush(routers)
+            prober.probe(routers)
+        except OSError as failure:
+            error = f"the routers cannot be updated: {failure}"
+        if error != logged:
+            sys.stderr.write(f"{error or 'the routers are updated again'}\n")
+        logged = error
+        time.sleep(PERIOD_S)
+
+
+def _arp_request(key: str, mac: bytes, host: bytes) -> str:
+    """Return the line of a bundle that sends an ARP request from a router's outside port."""
+    header = b"\xff" * 6 + mac + struct.pack("!HHHBBH", 0x0806, 1, 0x0800, 6, 4, 1)
+    frame = header + mac + mac[2:] + bytes(6) + host
+    actions = f"set_field:{key}->metadata,set_field:{OUTSIDE_PORT}->reg15"
+    return (
+        f"packet-out in_port=controller packet={frame.hex()} "
+        f"actions={actions},resubmit(,{_OUTPUT_TABLE})\n"
+    )
+
+
+def _has_current_flows() -> bool:
+    """Return whether ovn-controller is connected to the leader. Raises OSError."""
+    # ovs-appctl would open the pid file for writing, which the unit does not allow.
+    pid = (OVN_RUN_DIR / "ovn-controller.pid").read_text().strip()
+    target = f"--target={OVN_RUN_DIR}/ovn-controller.{pid}.ctl"
+    return _run("ovs-appctl", target, "connection-status").strip() == "connected"
+
+
+def _ofctl(*arguments: str, stdin: str = "") -> str:
+    return _run("ovs-ofctl", "--protocols=OpenFlow15", "--no-names", *arguments, stdin=stdin)
+
+
+def _run(program: str, *arguments: str, stdin: str = "") -> str:
+    """Return the output of one of Open vSwitch's tools. Raises OSError."""
+    command = (program, f"--timeout={ANSWER_LIMIT_S}", "-vsyslog:off", *arguments)
+    done = subprocess.run(command, input=stdin, capture_output=True, text=True, check=False)
+    if done.returncode:
+        raise OSError(done.stderr.strip() or f"{program} has failed")
+    return done.stdout
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,115 @@
+"""Tests which connections the role's ``ovn_gateway.py`` flushes, and which hosts it probes."""
+
+from __future__ import annotations
+
+from types import ModuleType
+
+import pytest
+
+from tests.lab.layout import REPOSITORY
+
+PROGRAM = REPOSITORY / "ansible/roles/agent/files/ovn_gateway.py"
+FLOATING, OLD, NEW = "192.0.2.11", "10.0.0.3", "10.0.0.4"
+LOST = [
+    (f"ct_nw_dst={FLOATING}", f"ct_nw_src={OLD}"),
+    (f"ct_nw_src={OLD}", f"ct_nw_dst={FLOATING}"),
+]
+GAINED = [(f"ct_nw_src={NEW},ct_nw_proto=17", "ct_nw_dst=192.0.2.10")]
+
+
+def flows(vm: str = "", *, key: int = 3, is_active: bool = True, hosts: int = 1) -> str:
+    """Return the flows of a router at 192.0.2.10, as OVN 23.03 and 25.03 write them."""
+    port = f"reg14=0x2,metadata={key:#x}"
+    lines = [f"table=8, priority=50,{port},dl_dst=06:6e:c0:00:02:0a actions=resubmit(,9)"]
+    if vm:
+        action = f"ct(commit,table=16,zone=NXM_NX_REG11[0..15],nat(dst={vm}))"
+        lines.append(f"table=15, priority=100,ip,{port},nw_dst={FLOATING} actions={action}")
+    learned = [
+        f"table=67, priority=100,arp,reg0={0xC0000201 + host:#x},{port},dl_src=02:00:00:00:00:01 "
+        "actions=set_field:0x40/0x40->reg10"
+        for host in range(hosts)
+    ]
+    return "".join(f" cookie=0x1, {line}\n" for line in lines * is_active + learned)
+
+
+class Gateway:
+    """The program, with a switch that records its calls."""
+
+    def __init__(self) -> None:
+        self.program = ModuleType(PROGRAM.stem)
+        exec(compile(PROGRAM.read_text(), PROGRAM, "exec"), vars(self.program))
+        self.program._ofctl = self._ofctl
+        self.program._has_current_flows = lambda: self.is_current
+        self.is_current = self.is_up = True
+        self._flusher = self.program.ConnectionFlusher()
+        self._prober = self.program.NeighbourProber()
+        self._calls = []
+
+    def flushes(self, flows: str) -> list[tuple[str, ...]]:
+        self._calls.clear()
+        self._flusher.flush(self.program.parse_routers(flows))
+        return [arguments[2:] for arguments, _ in self._calls]
+
+    def probes(self, flows: str) -> list[str]:
+        self._calls.clear()
+        self._prober.probe(self.program.parse_routers(flows))
+        return [line for _, stdin in self._calls for line in stdin.splitlines()]
+
+    def _ofctl(self, *arguments: str, stdin: str = "") -> None:
+        if not self.is_up:
+            raise OSError("br-int is not a bridge or a socket")
+        self._calls.append((arguments, stdin))
+
+
+@pytest.mark.parametrize(
+    ("dumps", "flushed"),
+    [
+        ((flows(OLD),), []),
+        ((flows(OLD), flows(OLD)), []),
+        ((flows(OLD), flows()), LOST),
+        ((flows(), flows(NEW)), GAINED),
+        ((flows(OLD), flows(NEW)), LOST + GAINED),
+        ((flows(OLD), flows(NEW), flows(NEW)), LOST + GAINED),
+        ((flows(OLD), flows(NEW), flows(NEW), flows(NEW)), []),
+        ((flows(OLD), ""), []),
+        ((flows(OLD), "", flows(OLD)), []),
+        ((flows(OLD), flows(is_active=False), flows(NEW)), LOST + GAINED),
+        ((flows(OLD), flows() + flows(OLD, key=4)), LOST),
+    ],
+    ids=[
+        *("start", "unchanged", "detached", "attached", "moved", "again", "only twice"),
+        *("switch is empty", "switch has restarted", "moved at another gateway", "other router"),
+    ],
+)
+def test_only_outdated_connections_are_flushed(dumps, flushed):
+    gateway = Gateway()
+    assert [gateway.flushes(dump) for dump in dumps][-1] == flushed
+
+
+def test_flush_that_has_failed_is_repeated():
+    gateway = Gateway()
+    gateway.flushes(flows(OLD))
+    gateway.is_up = False
+    with pytest.raises(OSError, match="not a bridge"):
+        gateway.flushes(flows())
+    gateway.is_up = True
+    assert gateway.flushes(flows()) == LOST
+
+
+def test_active_gateway_asks_for_a_neighbour_from_the_router_s_address():
+    (line,) = Gateway().probes(flows())
+    assert "08060001080006040001066ec000020ac000020a000000000000c0000201 " in line
+    assert "set_field:0x3->metadata" in line
+
+
+def test_standby_or_outdated_gateway_sends_no_probe():
+    assert Gateway().probes(flows(is_active=False)) == []
+    outdated = Gateway()
+    outdated.is_current = False
+    assert outdated.probes(flows()) == []
+
+
+def test_many_neighbours_are_probed_in_turns():
+    gateway, dump = Gateway(), flows(hosts=150)
+    first, second = gateway.probes(dump), gateway.probes(dump)
+    assert (len(first), len({*first, *second})) == (100, 150)
