@@ -31,6 +31,8 @@ class CutOffView(Struct, frozen=True):
     floating_ips: tuple[str, ...] = ()
     load_balancers: tuple[str, ...] = ()
     readiness_checks: tuple[str, ...] = ()
+    surviving_vms: tuple[str, ...] = ()
+    delayed_vms: tuple[str, ...] = ()
 
 
 class FirewallPlan(Struct, frozen=True):

@@ -36,8 +36,11 @@ TPM_RUNNING = "TpmRunning"
 ON_ITS_NODE = "OnItsNode"
 # This one exists, and is False, while a guest's NICs in overlay networks are not connected.
 CONNECTED = "Connected"
-# This one exists, and is False, while a guest's security groups on bridges are not enforced.
+# This one exists, and is False, while a guest's security groups are not enforced. Its reason
+# says whether the agent reports that of a bridge, or the leader of an overlay network.
 FILTERED = "Filtered"
+BRIDGE_RULES_PENDING = "bridge_rules_pending"
+OVERLAY_RULES_PENDING = "overlay_rules_pending"
 # This one exists, and is False, while a container VM's settings may be those of another image.
 SETTINGS_KNOWN = "SettingsKnown"
 # This one exists, and is False, while a guest's taps are not in their bridges, or those are down.

@@ -7,6 +7,7 @@ from typing import Any
 
 import click
 
+from controlplane.cli.core.changes import warn
 from controlplane.cli.core.client import Response
 from controlplane.cli.core.dry_run import DRY_RUN
 from controlplane.cli.core.invocation import Function, Invocation
@@ -73,12 +74,30 @@ def change_firewall(
         cut_off = "\n".join(map(_cut_off_text, plan.cut_off)) or "nothing"
         rules = [("Inbound", rules_text(plan.allow)), ("Outbound", rules_text(plan.allow_out))]
         output.description([*rules, ("Would cut off", cut_off)])
+    warn(invocation, _exceptions(plan))
     return plan, None
 
 
 def tell_cut_off(invocation: Invocation, plan: FirewallPlan) -> None:
     for cut in plan.cut_off:
         invocation.terminal.tell(f"cut off: {_cut_off_text(cut)}")
+    warn(invocation, _exceptions(plan))
+
+
+def _exceptions(plan: FirewallPlan) -> list[str]:
+    """Describe the traffic that continues although the change cuts it off."""
+    texts = []
+    if delayed := sorted({name for cut in plan.cut_off for name in cut.delayed_vms}):
+        texts.append(
+            f"the previous rules stay in force for {', '.join(delayed)} until the node applies "
+            "changes again: see novacron doctor"
+        )
+    if surviving := sorted({name for cut in plan.cut_off for name in cut.surviving_vms}):
+        texts.append(
+            f"after a live migration, open TCP connections of {', '.join(surviving)} may survive: "
+            "close them in the guest, or shut the VM down and start it"
+        )
+    return texts
 
 
 def _cut_off_text(cut: CutOffView) -> str:

@@ -8,7 +8,14 @@ from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import FILTERED, NICS_ATTACHED, condition, filtered_nics
+from shared.derived.vm_properties import (
+    BRIDGE_RULES_PENDING,
+    FILTERED,
+    NICS_ATTACHED,
+    OVERLAY_RULES_PENDING,
+    condition,
+    filtered_nics,
+)
 from shared.messages.protocol import VmReport
 from shared.model import Condition, ObservedPower, Vm
 
@@ -19,6 +26,8 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     if known is None and not fault:
         return vm
     has_ended = report.power not in (*RUNNING_POWERS, ObservedPower.UNKNOWN)
+    if known is not None and known.reason == OVERLAY_RULES_PENDING and not (fault or has_ended):
+        return vm  # The agent knows only about bridges.
     if has_ended or fault == "" or (fault is None and not filtered_nics(vm)):
         status = without_condition(vm.status, FILTERED)
     elif fault is None:
@@ -26,7 +35,9 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     else:
         message = f"its security groups are not enforced: {fault}"
         since = transaction.now if known is None else known.since
-        noted = Condition(type=FILTERED, status=False, message=message, since=since)
+        noted = Condition(
+            type=FILTERED, status=False, reason=BRIDGE_RULES_PENDING, message=message, since=since
+        )
         status = vm.status if noted == known else with_condition(vm.status, noted)
     if status != vm.status:
         vm = replace(vm, status=status)

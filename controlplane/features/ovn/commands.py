@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
-from shared.derived.vm_properties import CONNECTED, condition
+from shared.derived.vm_properties import CONNECTED, FILTERED, OVERLAY_RULES_PENDING, condition
 from shared.model import Attempt, Condition, Node, Vm
 from shared.parts.ovn import OvnService, OvnState
 
@@ -88,6 +88,37 @@ class NoteConnection(Struct, frozen=True, kw_only=True):
                 type=CONNECTED,
                 status=False,
                 reason=self.reason,
+                message=self.message,
+                since=transaction.now if known is None else known.since,
+            )
+            status = with_condition(status, noted)
+        if status != vm.status:
+            put_vm(transaction, replace(vm, status=status))
+
+
+class NoteFilter(Struct, frozen=True, kw_only=True):
+    """Says why a VM's overlay NICs have outdated rules, or removes that without a ``message``.
+
+    It does nothing unless the VM still has the ``attempt`` that was checked, and keeps a condition
+    that is about a NIC on a bridge.
+    """
+
+    vm_id: str
+    attempt: Attempt | None
+    message: str
+
+    def decide(self, transaction: Transaction) -> None:
+        vm = transaction.find(Vm, self.vm_id)
+        if vm is None or vm.status.attempt != self.attempt:
+            return
+        status, known = without_condition(vm.status, FILTERED), condition(vm, FILTERED)
+        if known is not None and known.reason != OVERLAY_RULES_PENDING:
+            return
+        if self.message:
+            noted = Condition(
+                type=FILTERED,
+                status=False,
+                reason=OVERLAY_RULES_PENDING,
                 message=self.message,
                 since=transaction.now if known is None else known.since,
             )

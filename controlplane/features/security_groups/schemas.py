@@ -80,6 +80,10 @@ class CutOffView(Struct, frozen=True, kw_only=True):
     ``vms`` are the names of the first 100. ``floating_ips`` and ``load_balancers`` lead to ports of
     these VMs that would close. ``readiness_checks`` are those of VM groups whose port would no
     longer be open to every address, and so perhaps not to the nodes.
+
+    Of these VMs, ``surviving_vms`` have migrated since their start, and may keep their open TCP
+    connections until the next one. ``delayed_vms`` keep the rule until their node applies changes
+    again. Each names the first 100.
     """
 
     inbound: bool
@@ -89,6 +93,8 @@ class CutOffView(Struct, frozen=True, kw_only=True):
     floating_ips: tuple[str, ...]
     load_balancers: tuple[str, ...]
     readiness_checks: tuple[str, ...]
+    surviving_vms: tuple[str, ...]
+    delayed_vms: tuple[str, ...]
 
 
 class FirewallPlan(Struct, frozen=True, kw_only=True):

@@ -21,6 +21,7 @@ from shared.derived.vm_properties import (
     LOCATED,
     NICS_ATTACHED,
     ON_ITS_NODE,
+    OVERLAY_RULES_PENDING,
     PLACED,
     SETTINGS_KNOWN,
     TPM_RUNNING,
@@ -260,6 +261,8 @@ def _of_condition(vm: Vm, kind: str, verdict: FindingVerdict) -> Issue:
     remedy = _REMEDIES[kind]
     if noted is not None and noted.reason == HELD_BACK:
         remedy = "add a node, or stop VMs; see docs/capacity.md"
+    if noted is not None and noted.reason == OVERLAY_RULES_PENDING:
+        remedy = "the rules apply once the cause is fixed; see docs/security-groups.md"
     if code is FindingCode.VM_UNPLACED and is_job(vm):
         verdict = FindingVerdict.WARNING  # Jobs are meant to queue.
     message = "" if noted is None else noted.message

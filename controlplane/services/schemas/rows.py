@@ -16,6 +16,7 @@ from controlplane.state import Versioned
 from shared.derived.states import shown_power, vm_phase
 from shared.derived.uptime import started_at
 from shared.derived.vm_properties import (
+    FILTERED,
     LOCATED,
     NICS_ATTACHED,
     ON_ITS_NODE,
@@ -35,7 +36,9 @@ from shared.text.names import Labels
 
 # While one of these is false, the VM is not as its user wants it. A domain that others have changed
 # (``AsRecorded``) runs all the same.
-_HOLDING = frozenset({PLACED, LOCATED, RECOVERED, ON_ITS_NODE, NICS_ATTACHED, SETTINGS_KNOWN})
+_HOLDING = frozenset(
+    {PLACED, LOCATED, RECOVERED, ON_ITS_NODE, FILTERED, NICS_ATTACHED, SETTINGS_KNOWN}
+)
 
 
 class VmRow(Struct, frozen=True, kw_only=True, gc=False):

@@ -33,6 +33,7 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.vms import create_vm
 from shared.derived.standby_rules import usable_copies
+from shared.derived.vm_properties import FILTERED, condition
 from shared.errors import UpgradeUnfinished, ValidationFailed
 from shared.model import BootSpec, DiskSpec, NicSpec, VmSpec
 from shared.parts.firewall import IpProtocol
@@ -160,6 +161,93 @@ def test_untracked_replies_pass_from_a_migration_until_the_next_start() -> None:
         assert not replies()
 
     run(story)
+
+
+def unfiltered(bench: RouterBench) -> list[str]:
+    return [name for name in "ab" if condition(bench.vm(name), FILTERED) is not None]
+
+
+async def revoke(bench: RouterBench) -> None:
+    await change_group(bench.cluster.context(), ADMIN, "web", SecurityGroupPatch(allow=()))
+
+
+@pytest.mark.parametrize("change", ["rule", "groups of the NIC", "member of a peer group"])
+def test_vm_is_not_filtered_until_its_node_has_applied_a_change(change: str) -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_filtered()
+        context = bench.cluster.context()
+        await change_group(context, ADMIN, "web", SecurityGroupPatch(allow=(f"tcp:{HTTPS}@web",)))
+        await bench.settled(5)
+        bench.first.ovn.deafen()
+        await bench.until(lambda: bench.record(bench.first).ovn_behind_since is not None, 90)
+        assert unfiltered(bench) == [], "its rules have not changed"
+
+        if change == "rule":
+            await revoke(bench)
+        else:
+            name = "a" if change == "groups of the NIC" else "b"
+            await set_nic_groups(context, ADMIN, name, APP.name, NicPatch())
+        await bench.until(lambda: bool(unfiltered(bench)), 10)
+        await asyncio.sleep(30)
+        assert (unfiltered(bench), open_ports(bench, "a")) == (["a"], [HTTPS])
+
+        bench.first.ovn.mend()
+        await bench.until(lambda: not unfiltered(bench), 10)
+        assert open_ports(bench, "a") == []
+
+    run(story)
+
+
+def test_changes_that_nodes_apply_at_once_write_no_vm() -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_filtered()
+        await bench.settled(5)
+        before = bench.vm("a")
+        for port in range(1, 150):
+            patch = SecurityGroupPatch(allow=(f"udp:{port}",))
+            await change_group(bench.cluster.context(), ADMIN, "web", patch)
+            await asyncio.sleep(0.05)
+        await revoke(bench)
+        await asyncio.sleep(30)
+        assert (bench.vm("a"), open_ports(bench, "a")) == (before, [])
+
+    run(story)
+
+
+def test_vms_are_not_filtered_after_a_change_while_the_databases_fail() -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_filtered()
+        await bench.settled(5)
+        bench.leader.ovn.fault = "No space left on device"
+        bench.leader.ovn.kill()
+        await asyncio.sleep(40)
+        assert unfiltered(bench) == []
+        await revoke(bench)
+        await bench.until(lambda: unfiltered(bench) == ["a", "b"], 5)
+        bench.leader.ovn.fault = ""
+        await bench.until(lambda: not unfiltered(bench), 30)
+        assert open_ports(bench, "a") == []
+
+    run(story)
+
+
+@pytest.mark.parametrize("after_s", [0, 10], ids=["before it was noted", "afterwards"])
+def test_unapplied_change_is_reported_by_the_next_leader(after_s: int) -> None:
+    async def story(bench: RouterBench) -> None:
+        await bench.begin_filtered()
+        await bench.settled(5)
+        bench.first.ovn.deafen()
+        await revoke(bench)
+        await asyncio.sleep(after_s)
+        bench.leader.crash()
+        for _ in range(60):
+            await asyncio.sleep(1)
+            assert not after_s or unfiltered(bench) == ["a"]
+        assert unfiltered(bench) == ["a"]
+        bench.first.ovn.mend()
+        await bench.until(lambda: not unfiltered(bench), 15)
+
+    run(story, replicas=2)
 
 
 @pytest.mark.long

@@ -1909,7 +1909,9 @@ export interface CpuUseOfNodes {
  * A `rule` that would no longer apply to `vm_count` VMs, and that no other one includes. `vms`
  * are the names of the first 100. `floating_ips` and `load_balancers` lead to ports of these VMs
  * that would close. `readiness_checks` are those of VM groups whose port would no longer be open
- * to every address, and so perhaps not to the nodes.
+ * to every address, and so perhaps not to the nodes. Of these VMs, `surviving_vms` have migrated
+ * since their start, and may keep their open TCP connections until the next one. `delayed_vms`
+ * keep the rule until their node applies changes again. Each names the first 100.
  */
 export interface CutOffView {
   inbound: boolean;
@@ -1919,6 +1921,8 @@ export interface CutOffView {
   floating_ips: string[];
   load_balancers: string[];
   readiness_checks: string[];
+  surviving_vms: string[];
+  delayed_vms: string[];
 }
 
 /** Dead letters of the last 30 days, oldest first; at most the newest 1,000. */

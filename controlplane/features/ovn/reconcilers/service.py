@@ -16,6 +16,7 @@ from contextlib import AbstractAsyncContextManager
 from controlplane.commands.restored import is_recovering
 from controlplane.features.ovn.port import Central, Databases
 from controlplane.features.ovn.projection import nodes_cut_off_by, tunnels_of, wiring_of
+from controlplane.features.ovn.reconcilers.filter_changes import FilterChanges
 from controlplane.features.ovn.reconcilers.writer import POLICY_KINDS, WiringWriter, wired_part
 from controlplane.state import Changes, ClusterState
 from shared.errors import Unavailable
@@ -67,6 +68,7 @@ class ServeOvn:
         self._next_writer: WiringWriter | None = None
         self._observers: list[Callable[[], None]] = []
         self.changes = Changes()
+        self.filters = FilterChanges(state)
         self.condition = OvnState.STARTING if self._is_needed() else None
         self.why = ""
         self.release = ""
@@ -153,7 +155,8 @@ class ServeOvn:
         try:
             while self._is_needed() and self._obstacle() is None:
                 self._woken.clear()
-                await writer.write(central)
+                with self.filters.writing(writer):
+                    await writer.write(central)
                 self.writer = writer
                 self._note(OvnState.SERVING)
                 self._notify()
@@ -193,6 +196,7 @@ class ServeOvn:
                 return
         elif not isinstance(record, (Network, Node, Admission, Cluster, *POLICY_KINDS)):
             return
+        self.filters.note(before, after)
         if self._next_writer is not None:
             self._next_writer.note(before, after)
         if self.condition is not None or isinstance(record, Network):

@@ -1,4 +1,4 @@
-"""Records what the leader sees of OVN: its databases, nodes that fall behind, unconnected NICs.
+"""Records what the leader sees of OVN: its databases, nodes that fall behind, and guests' NICs.
 
 Findings, alerts and the scheduler read these records on every replica.
 """
@@ -12,6 +12,7 @@ from controlplane.commands.transaction import Command
 from controlplane.features.ovn.commands import NoteConnection, NoteOvnNode, NoteOvnService
 from controlplane.features.ovn.projection import has_older_ovn, is_admitted, ovn_vm_ids, places_of
 from controlplane.features.ovn.reconcilers.connections import Connections
+from controlplane.features.ovn.reconcilers.filter_status import FilterStatus
 from controlplane.features.ovn.reconcilers.service import ServeOvn
 from controlplane.features.ovn.reconcilers.writer import WiringWriter
 from controlplane.reconcilers.batching import submit_together
@@ -38,6 +39,7 @@ class RecordOvnStatus:
         self._service = service
         self._replica = replica
         self._connections = Connections(term.state, service)
+        self._filters = FilterStatus(term.state, service)
         # By id: the write that a node has yet to take in, and since when.
         self._awaited: dict[str, tuple[int, float]] = {}
         # By id: since when a VM that was connected is not.
@@ -91,11 +93,11 @@ class RecordOvnStatus:
     async def _of_vms(self) -> list[Command[None]]:
         earlier, self._loose_s = self._loose_s, {}
         commands: list[Command[None]] = []
+        self._filters.forget_confirmed()
         for position, vm_id in enumerate(ovn_vm_ids(self._term.state), start=1):
-            vm = self._term.state.find(Vm, vm_id)
-            note = None if vm is None else self._of_vm(vm, earlier.get(vm_id))
-            if note is not None:
-                commands.append(note)
+            if (vm := self._term.state.find(Vm, vm_id)) is not None:
+                notes = self._of_vm(vm, earlier.get(vm_id)), self._filters.note_for(vm)
+                commands += [note for note in notes if note is not None]
             if position % VMS_AT_ONCE == 0:
                 await asyncio.sleep(0)
         return commands

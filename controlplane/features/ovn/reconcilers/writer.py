@@ -111,6 +111,10 @@ class WiringWriter:
             return False
         return self.nodes.get(node, -1) >= self._numbers.get(vm.id, self._first)
 
+    def has_followed(self, node: str) -> bool:
+        """Return whether the node of a name has taken in any write of this service."""
+        return self.nodes.get(node, -1) >= self._first
+
     def has_applied_gateway(self, node: str, router: Router) -> bool:
         """Return whether the node of a name knows which gateway a router's record has first."""
         written, first = (

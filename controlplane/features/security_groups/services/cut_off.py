@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import functools
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
+from ipaddress import ip_network
 from typing import NamedTuple
 
 from controlplane.commands.network.nic_groups import default_group, group_named
@@ -12,13 +13,16 @@ from controlplane.features.security_groups.commands import Rules
 from controlplane.features.security_groups.schemas import CutOffView, FirewallPlan
 from controlplane.state import ClusterState
 from shared.derived.members import probe_of
-from shared.model import Vm
+from shared.derived.vm_properties import has_moved
+from shared.model import AttemptState, Node, Vm
 from shared.parts.attachments import bare_address
 from shared.parts.firewall import ALLOW_ALL, FirewallRule, IpProtocol
+from shared.parts.ovn import PORT_REFUSED_FAULT, OvnState
 from shared.records.network.routers import FloatingIp, LoadBalancer
 from shared.records.network.security_groups import SecurityGroup
 
 NAMES_MAX = 100
+_WITH_TCP = (IpProtocol.TCP, IpProtocol.ANY)
 
 
 class NicChange(NamedTuple):
@@ -60,7 +64,6 @@ def plan_of(
                 affected.setdefault((inbound, rule), []).append(change)
     cut_off = []
     for (inbound, rule), nics in affected.items():
-        names = sorted({nic.vm.name for nic in nics})
         exposed = [nic for nic in nics if inbound and not rule.group and nic.vm.ports]
         balancers = {
             balancer.name
@@ -69,14 +72,21 @@ def plan_of(
             if _opens((rule,), balancer) and not _opens(rules(nic.groups, True, True), balancer)
         }
         checks = {_blocked_check(nic, rule, rules(nic.groups, True, True)) for nic in exposed}
+        surviving = (
+            nic
+            for nic in nics
+            if has_moved(nic.vm) and _passes_open(rule, rules(nic.groups, not inbound, True))
+        )
         view = CutOffView(
             inbound=inbound,
             rule=str(rule),
-            vm_count=len(names),
-            vms=tuple(names[:NAMES_MAX]),
+            vm_count=len({nic.vm.id for nic in nics}),
+            vms=_names(nics),
             floating_ips=_floating_ips_of(state, exposed),
             load_balancers=tuple(sorted(balancers)),
             readiness_checks=tuple(sorted(filter(None, checks))),
+            surviving_vms=_names(surviving),
+            delayed_vms=_names(nic for nic in nics if _is_delayed(state, nic)),
         )
         cut_off.append(view)
     return FirewallPlan(
@@ -91,6 +101,47 @@ def _unstored_default(state: ClusterState, tenant: str) -> SecurityGroup:
     cluster = state.cluster()
     assert cluster is not None, "a command has just been decided"
     return default_group(tenant, cluster.created_at)
+
+
+def _names(nics: Iterable[NicChange]) -> tuple[str, ...]:
+    return tuple(sorted({nic.vm.name for nic in nics})[:NAMES_MAX])
+
+
+def _passes_open(lost: FirewallRule, opposite: Rules) -> bool:
+    """Return whether a migrated guest may keep the open connections of a rule that it loses.
+
+    Its node passes TCP segments without SYN against each rule of the ``opposite`` direction. The
+    ports of those rules do not matter, since the client chooses its own.
+    """
+    return lost.protocol in _WITH_TCP and any(
+        rule.protocol in _WITH_TCP and _may_share_peers(lost, rule) for rule in opposite
+    )
+
+
+def _may_share_peers(one: FirewallRule, other: FirewallRule) -> bool:
+    if not one.subnet or not other.subnet:
+        return True
+    first, second = ip_network(one.subnet), ip_network(other.subnet)
+    return first.network_address in second or second.network_address in first
+
+
+def _is_delayed(state: ClusterState, nic: NicChange) -> bool:
+    """Return whether a guest's node is known not to apply a change of its NIC now."""
+    vm, cluster = nic.vm, state.cluster()
+    attempt, node = vm.status.attempt, state.find(Node, vm.status.node or "")
+    if node is None or attempt is None or attempt.state is AttemptState.ENDED:
+        return False
+    if node.unreachable_since is not None:
+        return True
+    if not vm.ports or vm.ports[nic.position].ovn is None:
+        return False
+    service = None if cluster is None else cluster.ovn
+    facts = None if node.inventory is None else node.inventory.ovn
+    return (
+        node.ovn_behind_since is not None
+        or (facts is not None and facts.fault not in ("", PORT_REFUSED_FAULT))
+        or (service is not None and service.state is not OvnState.SERVING)
+    )
 
 
 def _opens(rules: Rules, balancer: LoadBalancer) -> bool:

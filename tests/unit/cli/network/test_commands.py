@@ -5,7 +5,9 @@ from __future__ import annotations
 import json
 
 import pytest
+from msgspec.structs import replace
 
+from controlplane.features.ovn.commands import NoteOvnNode
 from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.ovn import OvnFacts, UplinkFacts
 from tests.worlds.cli.fake_api import served
@@ -74,6 +76,20 @@ def test_balancer_names_blocked_backends_and_a_dry_run_names_the_balancer(admin)
     changed = json.loads(admin.does("load-balancer set web --check off --to app=wep -o json"))
     assert changed["check_s"] == 0
     assert "did you mean app=web?" in admin.stderr
+
+
+def test_revocation_warns_of_connections_and_rules_that_stay(admin):
+    world = admin.api.world
+    vm = world.state.named(Vm, "web-1", DEFAULT_TENANT)
+    status = replace(vm.status, attempt=replace(vm.status.attempt, arrived=True))
+    world.state.put(replace(vm, status=status), world.state.revision)
+    world.apply(NoteOvnNode(node_id=vm.status.node, is_behind=True))
+    admin.does("security-group set default --allow tcp:80")
+
+    for option in ("--dry-run", ""):
+        admin.does(f"security-group set default --revoke tcp:80 {option}")
+        assert "the previous rules stay in force for web-1 until" in admin.stderr
+        assert "open TCP connections of web-1 may survive: close them" in admin.stderr
 
 
 def test_rules_are_added_unless_replaced_and_errors_name_the_options(admin):

@@ -10,7 +10,12 @@ from msgspec.structs import replace
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.vm.nics import AddNic
 from controlplane.features.ovn.checks import check_ovn
-from controlplane.features.ovn.commands import NoteConnection, NoteOvnNode, NoteOvnService
+from controlplane.features.ovn.commands import (
+    NoteConnection,
+    NoteFilter,
+    NoteOvnNode,
+    NoteOvnService,
+)
 from controlplane.features.ovn.projection import may_have_tunnels, nodes_cut_off_by, wiring_of
 from controlplane.features.ovn.wiring import difference, rewire
 from controlplane.scheduler.moves import move_request
@@ -18,10 +23,11 @@ from controlplane.scheduler.place import explain
 from controlplane.scheduler.request import SchedulerSettings, request_of
 from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.services.checks.vms import check_vm
+from controlplane.services.schemas.rows import reason_to_wait
 from shared.derived.states import VmAction
-from shared.derived.vm_properties import CONNECTED, condition
+from shared.derived.vm_properties import CONNECTED, FILTERED, condition
 from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
-from shared.model import NicSpec, ObservedPower
+from shared.model import Condition, NicSpec, ObservedPower
 from shared.parts.ovn import OvnFacts, OvnState, UplinkFacts, is_older
 from shared.parts.restores import NodeRecovery, Restored, Unproven
 from shared.records.admission import Admission
@@ -253,6 +259,29 @@ def test_guest_that_stays_unconnected_is_a_finding_until_it_ends(world):
     assert codes() == ["vm_not_connected"]
     world.report(world.web, ObservedPower.SHUT_OFF)
     assert condition(world.vm(world.web), CONNECTED) is None
+
+
+def test_outdated_overlay_filter_is_a_finding_that_no_report_of_a_running_guest_ends(world):
+    def problems():
+        vm, node = world.vm(world.web), world.node()
+        found = check_vm(vm, node, world.clock.now(), sees_nodes=False)
+        return [issue.code for issue in found], reason_to_wait(vm, node) is not None
+
+    attempt = world.vm(world.web).status.attempt
+    world.apply(NoteFilter(vm_id=world.web, attempt=attempt, message="not enforced"))
+    world.report(world.web, ObservedPower.RUNNING)
+    assert problems() == (["vm_not_filtered"], True)
+    world.report(world.web, ObservedPower.SHUT_OFF)
+    assert condition(world.vm(world.web), FILTERED) is None
+
+
+def test_overlay_filter_leaves_the_condition_of_a_bridge(world):
+    noted = Condition(type=FILTERED, status=False, message="iptables has failed", since=BORN)
+    world.set_status(conditions=(noted,))
+    for message in ("not enforced", ""):
+        attempt = world.vm(world.web).status.attempt
+        world.apply(NoteFilter(vm_id=world.web, attempt=attempt, message=message))
+        assert condition(world.vm(world.web), FILTERED) == noted
 
 
 def test_too_new_leader_names_the_nodes_to_upgrade(world):

@@ -173,8 +173,38 @@ async def test_dry_run_names_what_no_other_rule_keeps_open(world: RoutingApiWorl
 
     cut_off = {"inbound": True, "rule": "tcp:443", "vm_count": 1, "vms": ["a"]}
     cut_off |= {"floating_ips": ["192.0.2.11"], "load_balancers": ["site"], "readiness_checks": []}
+    cut_off |= {"surviving_vms": [], "delayed_vms": []}
     assert plan == {"allow": ["tcp:22"], "allow_out": ["any"], "cut_off": [cut_off]}
     assert (await world.call("GET security-groups/web"))["allow"] == ["tcp:443", "tcp:22"]
+
+
+@pytest.mark.parametrize(
+    ("inbound", "outbound", "patch", "survives"),
+    [
+        ("tcp:80", "any", {"allow": []}, True),
+        ("any", "tcp:443", {"allow": []}, True),
+        ("tcp:80@10.1.0.0/16", "tcp@10.0.0.0/8", {"allow": []}, True),
+        ("tcp:80@10.0.0.0/8", "tcp@10.1.0.0/16", {"allow": []}, True),
+        ("tcp:80", "any", {"allow_out": []}, True),
+        ("tcp:80@10.1.0.0/16", "tcp@10.2.0.0/16", {"allow": []}, False),
+        ("tcp:80@10.1.0.0/16", "any@fd00::/8", {"allow": []}, False),
+        ("tcp:80", "udp:53", {"allow": []}, False),
+        ("udp:53", "any", {"allow": []}, False),
+        ("tcp:80", "any", {"allow": [], "allow_out": []}, False),
+    ],
+)
+async def test_dry_run_names_migrated_vms_whose_connections_survive(
+    world: RoutingApiWorld, inbound: str, outbound: str, patch: object, survives: bool
+) -> None:
+    await world.group("web", inbound, allow_out=[outbound])
+    await world.member("stayed", "web")
+    vm = await world.member("moved", "web")
+    status = replace(vm.status, attempt=replace(vm.status.attempt, arrived=True))
+    world.state.put(replace(vm, status=status), world.state.revision)
+
+    plan = await world.call("PATCH security-groups/web?dry_run=true", patch)
+
+    assert plan["cut_off"][0]["surviving_vms"] == ["moved"] * survives
 
 
 async def test_first_group_of_an_unfiltered_nic_cuts_off_the_rest(world: RoutingApiWorld) -> None:

@@ -80,6 +80,7 @@ export function useCutOff(path, patch) {
       null,
       cuts.map((cut) => h("li", null, cutOffText(cut))),
     ),
+    exceptions(cuts).map((text) => h("div", null, text)),
   );
   const plan = cuts.length > 0 && h("div", { ref: shown }, band);
   return { save, verb: plan ? "Cut off and save" : "Save", plan };
@@ -97,4 +98,17 @@ function cutOffText(cut) {
     ...load_balancers.map((name) => `load balancer ${name}`),
     ...readiness_checks.map((name) => `may block the readiness check of VM group ${name}`),
   ].join("; ");
+}
+
+/** Describe the traffic that continues despite the change. @param {CutOffView[]} cuts */
+function exceptions(cuts) {
+  const delayed = [...new Set(cuts.flatMap((cut) => cut.delayed_vms))].join(", ");
+  const surviving = [...new Set(cuts.flatMap((cut) => cut.surviving_vms))].join(", ");
+  return [
+    delayed &&
+      `The previous rules stay in force for ${delayed} until the node applies changes again.`,
+    surviving &&
+      `After a live migration, open TCP connections of ${surviving} may survive. ` +
+        "Close them in the guest, or shut the VM down and start it.",
+  ].filter(Boolean);
 }
