@@ -17,6 +17,7 @@ import click
 from click.exceptions import NoArgsIsHelpError
 
 from controlplane.cli.core.command_tree import PROGRAM, LazyGroup, walk
+from controlplane.cli.core.context import EVERY_TENANT
 from controlplane.cli.core.errors import ApiProblem, CliError, Exit, Several, WrongUsage
 from controlplane.cli.core.global_options import refuse_repeats
 from controlplane.cli.core.invocation import (
@@ -30,6 +31,7 @@ from controlplane.cli.core.invocation import (
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.core.terminal import Terminal
 from sdk.errors import ClientError
+from sdk.transport import ALL_CELLS
 from shared.errors import FieldErrors, NovacronError
 from shared.runtime import timeouts
 from shared.version import VERSION
@@ -202,6 +204,7 @@ def run(
 ) -> int:
     """Run one command line, print its errors to stderr and return the exit code."""
     invocation = Invocation(environ, terminal, rng)
+    terminal.advise = lambda text: _with_scope(text, invocation)
     try:
         return _run_command(arguments, invocation)
     except NoArgsIsHelpError as error:
@@ -225,6 +228,18 @@ def run(
         return _report(invocation, CliError(str(error)))
     finally:
         invocation.close()
+
+
+def _with_scope(text: str, invocation: Invocation) -> str:
+    context = invocation.context_name or ""
+    cell = "" if invocation.chosen_cell == ALL_CELLS else invocation.chosen_cell
+    chosen = invocation.tenant or invocation.environ.get("NOVACRON_TENANT", "")
+    tenant = "" if invocation.every_tenant or chosen == EVERY_TENANT else chosen
+    if not (context or cell or tenant) or PROGRAM not in text:
+        return text
+    from controlplane.cli.advice import with_scope
+
+    return with_scope(text, COMMANDS, context=context, cell=cell, tenant=tenant)
 
 
 def _run_command(arguments: Sequence[str], invocation: Invocation) -> int:

@@ -6,6 +6,7 @@ from typing import NewType
 
 from controlplane.services.context import Context
 from controlplane.state import ClusterState
+from shared.records.federation import MEMBERSHIP, Cell, Membership
 
 # The header ``Host`` of a request: the name by which its client has reached this replica.
 AskedName = NewType("AskedName", str)
@@ -38,6 +39,13 @@ def page_origins(context: Context) -> set[str]:
     """Return the origins at which the console is served: the one name, and each replica's own."""
     urls = (_one_name(context.state), *(replica.url for replica in context.replicas()))
     return {url.rstrip("/") for url in urls if url}
+
+
+def own_cell_name(state: ClusterState) -> str:
+    """Return this cluster's name in its federation, which its links carry; empty outside one."""
+    if (membership := state.find(Membership, MEMBERSHIP)) is not None:
+        return membership.name
+    return next((stored.record.name for stored in state.all_of(Cell) if stored.record.is_hub), "")
 
 
 def public_urls(context: Context) -> tuple[str, ...]:

@@ -174,8 +174,8 @@ class CellSummaryView(Struct, frozen=True):
     largest_vm: LargestVmView | None = None
     can_lose_any_node: bool | None = None
     cannot_lose: tuple[str, ...] = ()
-    cell: str = ""
     tenant_name: str = ""
+    cell: str = ""
 
 
 class GlobalSummaryView(Struct, frozen=True):

@@ -121,3 +121,4 @@ class SummaryView(Struct, frozen=True):
     largest_vm: LargestVmView | None = None
     can_lose_any_node: bool | None = None
     cannot_lose: tuple[str, ...] = ()
+    tenant_name: str = ""

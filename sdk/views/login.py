@@ -47,6 +47,8 @@ class MeView(Struct, frozen=True):
     plan_only: bool = False
     is_hub: bool = False
     is_member: bool = False
+    cell_name: str = ""
+    sees_several_tenants: bool = False
 
 
 class SessionTokens(Secret, frozen=True):

@@ -47,7 +47,7 @@ async def test_chats_get_a_test_and_one_line_for_a_new_vm(tmp_path: Path) -> Non
     assert got[1][1]["text"].startswith("This is a test of the alert route ops")
     line, _, link = dict(got)["/chat"]["text"].rpartition(" ")
     assert line.startswith("VM web was created")
-    assert link.endswith("/vms/web")
+    assert link.endswith("/vms/web?tenant=default")
     card = dict(got)["/teams"]["attachments"][0]["content"]
     assert card["body"][0]["text"].startswith("VM web was created")
     assert card["actions"][0]["url"] == link

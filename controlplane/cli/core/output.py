@@ -69,7 +69,8 @@ class Output:
         width = max(len(label) for label, _ in fields) + 1
         for label, value in fields:
             head = f"{label}:".ljust(width + 1)
-            text = ("\n" + " " * (width + 1)).join(map(printable, value.split("\n")))
+            lines = (value if label == "Description" else self._terminal.advise(value)).split("\n")
+            text = ("\n" + " " * (width + 1)).join(map(printable, lines))
             self._terminal.print((head + self._tint(text)).rstrip())
 
     def json(self, body: bytes | msgspec.Raw) -> None:
@@ -91,7 +92,7 @@ class Output:
             self._terminal.print("\n".join(names))
 
     def line(self, text: str) -> None:
-        self._terminal.print(text)
+        self._terminal.print(self._terminal.advise(text))
 
     def _shows_json(self, text: str) -> bool:
         return self._terminal.shows(text) and not _UNESCAPED_CONTROLS.search(text)

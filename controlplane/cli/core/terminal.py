@@ -28,7 +28,12 @@ TYPED_BYTES_MAX = 16 * 1024
 
 
 class Terminal:
-    """Standard streams and the machine's clocks."""
+    """Standard streams and the machine's clocks.
+
+    ``advise`` completes the commands that a message for the user suggests.
+    """
+
+    advise: Callable[[str], str] = staticmethod(str)
 
     def __init__(self, out: TextIO | None = None, err: TextIO | None = None) -> None:
         self._out = writable(out or sys.stdout)
@@ -102,7 +107,7 @@ class Terminal:
         """Print a message for the user to stderr, apart from the data."""
         if self._shows_status:
             self.status("")
-        self._err.write(text + "\n")
+        self._err.write(self.advise(text) + "\n")
         self._err.flush()
 
     def ask(self, question: str, *, hidden: bool = False) -> str:

@@ -236,7 +236,7 @@ def _change(
         output.line(f"{seen.name} {expiry_words(seen) if 'expiry' in body else 'changed'}")
     warn_of_violations(invocation, seen.id)
     if "placement" in spec and seen.status.node is not None:
-        _warn_of_violated_rules(invocation, seen)
+        _warn_of_violated_rules(invocation, seen, seen.id if vm == seen.id else seen.name)
 
 
 def _confirm_tpm_removal(invocation: Invocation, vm: str, body: Document, *, yes: bool) -> None:
@@ -259,11 +259,11 @@ def _patch(invocation: Invocation, vm: str, body: Document, query: Query = ()) -
         raise
 
 
-def _warn_of_violated_rules(invocation: Invocation, vm: VmView) -> None:
+def _warn_of_violated_rules(invocation: Invocation, vm: VmView, reference: str) -> None:
     """Say if a VM would not get its present place by its new rules: it is not moved."""
     with contextlib.suppress(CliError):  # The change is made, whatever this finds.
         plan = invocation.client.get_as(PlacementView, path_of("vms", vm.id, "placement"))
-        for line in at_odds(plan, vm):
+        for line in at_odds(plan, vm, reference):
             invocation.terminal.tell(line)
 
 

@@ -49,7 +49,7 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
     policy = f", and the policy {plan.policy} chooses among them" if plan.policy and fitting else ""
     if stays:
         output.line(f"{seen.name} is {seen.status.phase}{where}, and stays there until it is moved")
-        output.line(f"Where it could move: novacron vm migrate {seen.name} --dry-run")
+        output.line(f"Where it could move: novacron vm migrate {name} --dry-run")
     else:
         output.line(f"{seen.name} is {seen.status.phase}{where}{count}{policy}")
     if loss := seen.status.node_loss:
@@ -58,7 +58,7 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         output.line(f"It cannot start: {fault.detail}")
     for failed in seen.status.failed_on:
         output.line(f"Node {describe_failed(failed)}")
-    for line in at_odds(plan, seen):
+    for line in at_odds(plan, seen, name):
         output.line(line)
     if plan.candidates or not stays:
         show_plan(output, answer.body, plan, name)
@@ -77,17 +77,21 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
             else f"It would be placed on {node} now."
         )
     if seen.spec.disks:
-        explain_copies(output, seen, copies_of(invocation, seen.id))
+        explain_copies(output, seen, copies_of(invocation, seen.id), name)
 
 
-def at_odds(plan: PlacementView, vm: VmView) -> list[str]:
-    """Return by which of its rules a VM should run elsewhere, and how it gets there."""
+def at_odds(plan: PlacementView, vm: VmView, reference: str) -> list[str]:
+    """Return by which of its rules a VM should run elsewhere, and how it gets there.
+
+    ``reference`` is what the user called the VM: an id can be of another tenant or cell.
+    """
     if not plan.at_odds:
         return []
     why = "; ".join(reason.message for reason in plan.at_odds)
     return [
         f"{vm.name} stays on {node_of(vm)}, although this violates its placement rules: {why}",
-        f"To move it: novacron vm migrate {vm.name} (add --with-group to move its affinity group)",
+        f"To move it: novacron vm migrate {reference} "
+        "(add --with-group to move its affinity group)",
     ]
 
 

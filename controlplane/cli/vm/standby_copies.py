@@ -70,7 +70,7 @@ def standby_fields(vm: VmView, seen: VmCopiesView, now: datetime) -> list[tuple[
     return [(title, text) for title, text in fields if text]
 
 
-def explain_copies(output: Output, vm: VmView, seen: VmCopiesView) -> None:
+def explain_copies(output: Output, vm: VmView, seen: VmCopiesView, reference: str) -> None:
     """Print the problems of a VM's standby and, if the VM needs it, how to start from a copy."""
     status, standby = vm.status, seen.standby
     if standby is not None and standby.state not in ("current", "first_copy", "no_copies"):
@@ -89,9 +89,10 @@ def explain_copies(output: Output, vm: VmView, seen: VmCopiesView) -> None:
     when = " once its node is confirmed off" if is_away else " once it is stopped"
     if status.node_off_since or (not is_away and vm.spec.power == "stopped"):
         when = ""
-    output.line(f"To start it from the newest copy{when}: novacron standby start {vm.name}")
+    command = f"novacron standby start {reference}"
+    output.line(f"To start it from the newest copy{when}: {command}")
     if len(rows) > 1:
-        output.line(f"From an earlier one: novacron standby start {vm.name} --copy {rows[-2][0]}")
+        output.line(f"From an earlier one: {command} --copy {rows[-2][0]}")
 
 
 def warn_of_losses(invocation: Invocation, node: str, action: str) -> None:

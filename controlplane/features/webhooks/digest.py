@@ -17,6 +17,7 @@ from controlplane.features.webhooks.event_text import (
     period,
     predicate_of,
     subject_of,
+    with_parameter,
 )
 from shared.records.history_entries import Event
 from shared.records.webhooks import GAP
@@ -29,6 +30,8 @@ KINDS_MAX = 500
 KINDS_SHOWN_MAX = 6
 # A chat shows when a message came: an older event needs its own time.
 LATE = timedelta(minutes=2)
+# As the console's URLs write it.
+EVERY_TENANT = "*"
 
 
 class Digest:
@@ -39,11 +42,14 @@ class Digest:
         self.first: list[Event] = []
         self._bad: list[Event] = []
         self._gap: Event | None = None
+        self._tenant = ""
         self._kinds: Counter[str] = Counter()
         self._times: tuple[datetime, datetime] | None = None
 
     def add(self, event: Event) -> None:
         self.count += 1
+        if event.tenant:
+            self._tenant = event.tenant if self._tenant in ("", event.tenant) else EVERY_TENANT
         if len(self.first) < IN_WORDS_MAX:
             self.first.append(event)
         if event.kind == GAP:
@@ -64,9 +70,13 @@ class Digest:
                 text += f", {period(*self._times)}"
             if len(text) <= TEXT_CHARS_MAX:
                 is_one = len({each.object for each in self.first}) == 1
-                return text, page_of(self.first[-1]) if is_one else EVENTS_PAGE
+                return text, self.page(names, page_of(self.first[-1]) if is_one else EVENTS_PAGE)
         text = self.counts()
-        return f"{text}. {_sentences(self._bad, names)}" if self._bad else text, EVENTS_PAGE
+        return f"{text}. {_sentences(self._bad, names)}" if self._bad else text, self.page(names)
+
+    def page(self, names: Mapping[str, str], path: str = EVENTS_PAGE) -> str:
+        """Return a page in the tenant of the events, or in all tenants if they are of several."""
+        return with_parameter(path, "tenant", names.get(self._tenant, self._tenant))
 
     def counts(self) -> str:
         """Return a text that has nothing which a user has chosen; bad news come first."""

@@ -279,6 +279,11 @@ def page_of(event: Event) -> str:
     return page.format(quote(event.name, safe=""))
 
 
+def with_parameter(page: str, name: str, value: str) -> str:
+    """Return the path of a page with its tenant or cell; unchanged for an empty value."""
+    return f"{page}{'&' if '?' in page else '?'}{name}={quote(value, safe='*')}" if value else page
+
+
 def period(since: datetime, until: datetime) -> str:
     first, last = (each.strftime("%Y-%m-%d %H:%M") for each in (since, until))
     return f"at {first} UTC" if first == last else f"from {first} to {last} UTC"

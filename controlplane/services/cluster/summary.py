@@ -8,6 +8,7 @@ from weakref import WeakKeyDictionary
 
 from msgspec.structs import asdict, replace
 
+from controlplane.services.authentication import tenant_name
 from controlplane.services.cluster.capacity_totals import capacity_of, node_rows
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.history.failed_operations import failed_operations
@@ -80,6 +81,7 @@ async def _summary(context: Context, principal: Principal, *, sees_nodes: bool) 
     counts = await context.offload(lambda: _count(vms))
     return SummaryView(
         revision=revision,
+        tenant_name="" if principal.scope.every else tenant_name(state, principal.scope.tenant),
         vms=counts,
         nodes=_node_states(rows) if sees_nodes else None,
         operations=operations,

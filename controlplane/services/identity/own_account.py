@@ -25,6 +25,7 @@ from controlplane.services.identity.second_factor import (
     uri_of,
     with_secret,
 )
+from controlplane.services.public_urls import own_cell_name
 from controlplane.services.resources.named_resources import find_item, item_after
 from controlplane.services.roles import check_not_above
 from controlplane.services.schemas.login_views import (
@@ -55,13 +56,14 @@ async def show_me(context: Context, principal: Principal) -> MeView:
     if account is not None:
         roles = roles_in_scope(state, account, principal.scope)
     in_cluster, user = roles.get(WHOLE_CLUSTER), account if isinstance(account, User) else None
+    tenants = tuple(_tenants(state, roles))
     return MeView(
         id=principal.account or None,
         name=principal.name,
         kind=_kind(account),
         tenant=tenant,
         tenant_name=None if tenant is None else tenant_name(state, tenant),
-        tenants=tuple(_tenants(state, roles)),
+        tenants=tenants,
         cluster_role=None if in_cluster is None else in_cluster.value,
         permissions=tuple(sorted(principal.permissions)),
         expires_at=_end_of(state, principal.credential),
@@ -72,7 +74,13 @@ async def show_me(context: Context, principal: Principal) -> MeView:
         plan_only=principal.plan_only,
         is_hub=state.count(Cell) > 0,
         is_member=state.count(Membership) > 0,
+        cell_name=own_cell_name(state),
+        sees_several_tenants=len(tenants) > 1 or (principal.sees_cell and _has_tenants(state)),
     )
+
+
+def _has_tenants(state: ClusterState) -> bool:
+    return any(stored.record.id != DEFAULT_TENANT for stored in state.all_of(Tenant))
 
 
 @needs(Permission.ME_WRITE)

@@ -146,7 +146,8 @@ class MeView(Struct, frozen=True, kw_only=True):
     """The caller. ``kind`` is user, service-account or token; a token of ``novacron init`` has no
     ``id``. ``permissions`` are those in ``tenant``. ``provider`` is the name of the identity
     provider at which this session began. With a ``plan_only`` API key, permissions to write count
-    only for dry runs. ``is_hub`` and ``is_member`` are this cluster's part in a federation.
+    only for dry runs. ``is_hub`` and ``is_member`` are this cluster's part in a federation, and
+    ``cell_name`` its name there. ``sees_several_tenants``: the caller can choose among tenants.
     """
 
     id: str | None
@@ -165,6 +166,8 @@ class MeView(Struct, frozen=True, kw_only=True):
     plan_only: bool
     is_hub: bool
     is_member: bool
+    cell_name: str = ""
+    sees_several_tenants: bool = False
 
 
 class PasswordChange(Struct, frozen=True, kw_only=True):

@@ -70,6 +70,7 @@ class SummaryView(Struct, frozen=True, kw_only=True):
     ``can_lose_any_node``: whichever node fails, all its VMs could start elsewhere. ``cannot_lose``
     names nodes whose VMs could not. These three are up to 15 s old, or older in large clusters that
     are nearly full. All parts about nodes are null for callers who may not see them.
+    ``tenant_name`` is the one tenant that is counted; it is empty for all tenants.
     """
 
     revision: str
@@ -80,3 +81,4 @@ class SummaryView(Struct, frozen=True, kw_only=True):
     largest_vm: LargestVmView | None
     can_lose_any_node: bool | None
     cannot_lose: tuple[str, ...]
+    tenant_name: str = ""

@@ -21,15 +21,20 @@ def test_health_covers_a_namesake_in_another_tenant(cell: ServedWorld, open_page
     twin = replace(own, id=cell.world.ids.new("vm"), tenant=shop.id, status=status)
     for record in (shop, twin):
         cell.call(state.put, record, state.revision)
-    link = f"a[href^='/vms/{twin.id}']"
+    link = "a[href^='/vms/'][href*='tenant=shop']"
 
     page = open_page(cell, "/backups")
     expect(page.locator(link)).to_have_text("web-1 (tenant shop)")
+    expect(page.get_by_text("Backups of tenant default only")).to_be_visible()
     page.goto(f"{cell.url}/nodes/n1?tab=vms")
     page.locator(link).click()
-    expect(page.get_by_role("button", name="Open in tenant shop")).to_be_visible()
+    expect(page.get_by_text(twin.id).first).to_be_visible()
 
+    # An address names the default tenant with a VM, which must not narrow the Overview.
+    page.goto(f"{cell.url}/vms/web-1?tenant=default")
+    expect(page.get_by_text(own.id).first).to_be_visible()
     page.get_by_role("link", name="Overview").click()
+    expect(page.get_by_text("Events of the cluster and of tenant default only")).to_be_visible()
     expect(page.get_by_text("Health of all tenants")).to_be_visible()
     page.get_by_role("button", name="Show all").click()
     page.locator(".attention li", has_text="the till is broken").locator(link).first.click()

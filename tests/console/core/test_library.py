@@ -75,7 +75,7 @@ def test_a_template_offers_what_the_library_has(sights: ServedWorld, open_page: 
 def test_former_tab_leads_to_the_volume_forms(sights: ServedWorld, open_page: Open) -> None:
     page = open_page(sights, "/library?tab=volume&q=orders")
 
-    expect(page).to_have_url(f"{sights.url}/storage?tab=volume&q=orders")
+    expect(page).to_have_url(f"{sights.url}/storage?tab=volume&q=orders&tenant=default")
     expect(page.locator("[data-column=name]")).to_have_text(["orders"])
 
     page.get_by_role("button", name="Add volume").click()

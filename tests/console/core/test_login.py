@@ -37,7 +37,7 @@ def test_a_sign_on_ends_on_the_page_where_it_began_and_leaks_no_code(
     sign_on(page, "ada")
 
     expect(page.get_by_role("heading", name="VMs")).to_be_visible()
-    expect(page).to_have_url(f"{site.url}/vms?q=web")
+    expect(page).to_have_url(f"{site.url}/vms?q=web&tenant=default")
     (cookie,) = (each for each in page.context.cookies() if each["name"] == COOKIE)
     assert cookie["sameSite"] == "Strict"
     assert page.evaluate(HANDLES) == []
@@ -113,7 +113,7 @@ def test_a_sign_on_goes_on_at_the_origin_to_which_the_provider_returns(
         sign_on(page, "ada")
 
         expect(page.get_by_role("heading", name="VMs")).to_be_visible()
-        expect(page).to_have_url(f"{site.url}/vms?q=web")
+        expect(page).to_have_url(f"{site.url}/vms?q=web&tenant=default")
 
 
 @pytest.mark.long

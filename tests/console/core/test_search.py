@@ -82,7 +82,7 @@ def test_vm_of_another_tenant_is_found(cell: ServedWorld, open_page: Open) -> No
 
     cell.call(add_vm)
     page = open_page(cell, "/vms/till-1")
-    expect(page.get_by_role("button", name="Open in tenant boutique")).to_be_visible()
+    expect(page.get_by_role("link", name="Open in tenant boutique")).to_be_visible()
 
     page.keyboard.press("Control+k")
     page.keyboard.type("till")

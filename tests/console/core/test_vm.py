@@ -44,7 +44,7 @@ def test_page_of_a_waiting_vm_names_the_moves_after_which_it_fits(
     page.get_by_role("link", name="See why each node was rejected").click()
 
     expect(page.get_by_text("The VM fits on n2 after 2 migrations (80 GiB)")).to_contain_text(
-        "novacron cluster rebalance --for report-1 --copy-disks"
+        "novacron --tenant default cluster rebalance --for report-1 --copy-disks"
     )
 
 
@@ -72,7 +72,7 @@ def test_page_of_a_vm_shows_its_usage_over_a_chosen_time(
 
     expect(page.get_by_role("heading", name="Last week")).to_be_visible()
     expect(page.get_by_role("figure", name=re.compile("^CPU: mean [0-9].*peak"))).to_be_visible()
-    expect(page).to_have_url(re.compile(r"since=7d$"))
+    expect(page).to_have_url(re.compile(r"[?&]since=7d\b"))
 
 
 def test_the_keyboard_alone_gives_a_stopped_vm_more_memory(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import ssl
 from urllib.parse import urlsplit
 
@@ -13,6 +14,7 @@ from tests.console.accessibility import barriers
 from tests.console.browser import HEADLESS_SHELL, Faults, chromium
 from tests.console.forms import press, row, submit
 from tests.console.served_world import pin
+from tests.lab.link import wait_until
 from tests.worlds.integration.declared import Team, simulated_cluster
 
 PASSWORD = "a long password 1"
@@ -106,3 +108,52 @@ def test_cells_are_joined_listed_and_used(sites):
         expect(row(page, "region=south")).to_be_visible()
         assert barriers(page) == {}
         assert [*hub_faults.found(), *faults.found("screenshot"), *member_faults.found()] == []
+
+        check_namesakes(page, berlin, rome)
+        check_start_and_refusal(browser, hub, berlin)
+
+
+def check_namesakes(page, berlin, rome):
+    url = berlin.environ["NOVACRON_ENDPOINT"]
+    berlin.run("vm", "create", "new", "--template", "tiny")
+    page.goto(f"{url}/vms?cell=rome")
+    address = page.get_by_role("link", name="new", exact=True).get_attribute("href")
+    assert address == "/vms/new?cell=rome&tenant=default"
+
+    tab = page.context.new_page()
+    tab.goto(url + address)
+    expect(tab.get_by_text(rome.ids("vm")["new"]).first).to_be_visible()
+    command = "novacron --cell rome --tenant default vm show new"
+    expect(tab.locator(".command")).to_have_attribute("title", command)
+    assert rome.ids("vm")["new"] in rome.run(*command.split()[1:], "-o", "json")
+
+    # The other tab holds the event stream of Rome.
+    page.goto(f"{url}/vms/new")
+    expect(page.get_by_role("link", name="Open in tenant default, cell rome")).to_be_visible()
+    page.get_by_role("link", name="Open in tenant default, cell berlin").click()
+    expect(page.get_by_text(berlin.ids("vm")["new"]).first).to_be_visible()
+    expect(page.locator(".page-head")).to_contain_text("tenant default · cell berlin")
+    berlin.run("vm", "stop", "new")
+    expect(page.locator(".page-head")).to_contain_text("Stopped")
+    tab.close()
+
+
+def check_start_and_refusal(browser, hub, berlin):
+    berlin.run("api", "POST", "users", json.dumps({"name": "rita", "password": PASSWORD}))
+    berlin.run("user", "grant", "rita", "viewer", "--cell", "rome")
+    rita = {"user": "rita", "password": PASSWORD}
+    page, _ = open_console(browser, berlin, "/vms", rita)
+    # Rome refuses her until it has got her account.
+    wait_until(lambda: shows_after_reload(page, "rome-1"), "her role in Rome")
+    expect(page).to_have_url(re.compile(r"/vms\?cell=rome$"))
+
+    hub.reload()
+    hub.get_by_label("Cell", exact=True).select_option(label="rome")
+    expect(hub.get_by_role("alert")).to_contain_text("has no role in cell rome")
+
+
+def shows_after_reload(page, name):
+    page.reload()
+    link = page.get_by_role("link", name=name)
+    expect(link.or_(page.get_by_role("alert")).first).to_be_visible()
+    return link.is_visible()

@@ -97,7 +97,8 @@ def test_operator_of_a_tenant_adds_and_deletes_only_overlay_networks(
     form.get_by_label("Prevent address spoofing").uncheck()
     expect(command(form)).to_have_attribute(
         "title",
-        "novacron network create back --overlay --subnet 10.9.0.0/24 --mtu 1400 --unguarded",
+        "novacron --tenant acme network create back --overlay --subnet 10.9.0.0/24 --mtu 1400 "
+        "--unguarded",
     )
     add(form)
     expect(row).to_contain_text(re.compile("acme.*overlay.*MTU 1400.*10.9.0.0/24"))
@@ -152,8 +153,8 @@ def test_links_lead_to_one_of_two_networks_with_the_same_name(
     expect(rows).to_contain_text([SUBNETS["globex"]])
     expect(rows).to_have_count(1)
 
-    page.goto(f"{teams.url}/vms/db?tab=network")
-    page.locator("a[href*='q=network-']", has_text="app").click()
+    page.goto(f"{teams.url}/vms/db?tab=network&tenant=*")
+    page.locator("a[href*='/networks?q='][href$='tenant=acme']", has_text="app").click()
     expect(rows).to_contain_text([SUBNETS["acme"]])
     expect(rows).to_have_count(1)
 
@@ -212,7 +213,9 @@ def test_stopped_vm_gets_a_nic_with_notes_and_loses_one(
     page.get_by_role("button", name="Add NIC").click()
     form.get_by_label("Network", exact=True).select_option("office")
     form.get_by_label("Address", exact=True).fill("10.0.0.9")
-    expect(command(form)).to_have_attribute("title", "novacron vm nic add db office=10.0.0.9")
+    expect(command(form)).to_have_attribute(
+        "title", "novacron --tenant acme vm nic add db office=10.0.0.9"
+    )
     add(form)
     expect(fault_at(form, "Address")).to_contain_text("does not assign addresses")
 

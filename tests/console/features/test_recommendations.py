@@ -106,7 +106,9 @@ def test_refused_shutdown_says_why_in_its_dialog(
     page.get_by_role("button", name="Shut down").click()
     page.get_by_role("dialog").get_by_role("button", name="Shut down", exact=True).click()
 
-    expect(page.get_by_role("dialog")).to_contain_text("novacron vm shutdown queue-1")
+    expect(page.get_by_role("dialog")).to_contain_text(
+        "novacron --tenant default vm shutdown queue-1"
+    )
 
 
 @pytest.mark.long

@@ -221,4 +221,4 @@ def test_a_viewer_reaches_a_group_by_its_finding_and_the_search(
         expect(page.get_by_role("option").first).to_contain_text(found)
         page.keyboard.press("Enter")
 
-    expect(page).to_have_url(served.url + PAGE)
+    expect(page).to_have_url(f"{served.url}{PAGE}?tenant=default")

@@ -32,7 +32,7 @@ class Chat(World):
         self.asked.append(now_s())
         if (failure := self.answer(text)) is not None:
             raise failure
-        self.taken.append(text.removesuffix(" /activity?tab=events"))
+        self.taken.append(text.partition(" /activity?tab=events")[0])
 
     def is_at_end(self):
         return self.state.find(Positions, POSITIONS).of[HOOK].seq == self.state.last_seq

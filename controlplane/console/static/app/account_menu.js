@@ -1,12 +1,12 @@
 /** The menu of the person who is logged in, and the choice of a tenant. */
 
-import { h } from "../vendor/ui.js";
-import { cell, openCell, tenant } from "./core/api.js";
+import { h, useEffect } from "../vendor/ui.js";
+import { cell, tenant } from "./core/api.js";
 import { loaded } from "./core/modules.js";
 import { choose, chosen } from "./core/prefs.js";
 import { useRead } from "./core/read.js";
-import { go } from "./core/router.js";
-import { chooseTenant, findMe, logOut, may, me, seesCell } from "./core/session.js";
+import { go, openCell, pickTenant } from "./core/router.js";
+import { findMe, logOut, may, me, seesCell } from "./core/session.js";
 import { tables } from "./core/store.js";
 import { withValue } from "./parts/fields.js";
 import { attempt } from "./parts/notices.js";
@@ -73,8 +73,9 @@ export function CellPicker() {
   const cells = data?.items.filter(({ state }) => state === "joined") ?? [];
   if (!cells.some(({ is_hub: isHub }) => !isHub)) return null;
   const change = withValue((id) => {
-    const chosenCell = cells.find((member) => member.cell_id === id);
-    openCell(chosenCell, "/");
+    const chosenCell = cells.find((member) => (id ? member.cell_id === id : member.is_hub));
+    // A user without a role at the hub has only its list of cells there.
+    openCell(chosenCell, chosenCell ? "/" : "/cells");
   });
   const hub = cells.find(({ is_hub: isHub }) => isHub);
   return h(
@@ -88,25 +89,26 @@ export function CellPicker() {
 /** Chooses among the tenants of the caller, if there are several. */
 export function TenantPicker() {
   const person = me.value;
-  if (!person) return null;
   const all = seesCell.value ? tables.tenant.all() : [];
+  const hasSecond = all.some(({ id }) => id !== "default");
+  // From the second tenant on, addresses and commands name theirs.
+  useEffect(() => {
+    if (hasSecond && person?.sees_several_tenants === false) void findMe();
+  }, [hasSecond]);
+  if (!person) return null;
   tables.tenant.load();
   const options = new Map(
     [...person.tenants, ...all].map((each) => [each.name ?? each.id, each.name ?? each.id]),
   );
   if (seesCell.value) options.set("default", "default").set("*", "all tenants");
   if (options.size < 2) return null;
-  const change = withValue((name) => {
-    chooseTenant(name);
-    void findMe();
-  });
   return h(
     "select",
     {
       class: "tenant",
       "aria-label": "Tenant",
       value: tenant.value || (person.tenant_name ?? ""),
-      onChange: change,
+      onChange: withValue(pickTenant),
     },
     Array.from(options, ([value, label]) => h("option", { value }, label)),
   );

@@ -1352,8 +1352,8 @@ export interface CellSummaryView {
   largest_vm: LargestVmView | null;
   can_lose_any_node: boolean | null;
   cannot_lose: string[];
-  cell: string;
   tenant_name: string;
+  cell: string;
 }
 
 /**
@@ -3753,7 +3753,8 @@ export interface MachineSize {
  * The caller. `kind` is user, service-account or token; a token of `novacron init` has no `id`.
  * `permissions` are those in `tenant`. `provider` is the name of the identity provider at which
  * this session began. With a `plan_only` API key, permissions to write count only for dry runs.
- * `is_hub` and `is_member` are this cluster's part in a federation.
+ * `is_hub` and `is_member` are this cluster's part in a federation, and `cell_name` its name
+ * there. `sees_several_tenants`: the caller can choose among tenants.
  */
 export interface MeView {
   id: string | null;
@@ -3772,6 +3773,8 @@ export interface MeView {
   plan_only: boolean;
   is_hub: boolean;
   is_member: boolean;
+  cell_name: string;
+  sees_several_tenants: boolean;
 }
 
 export interface MemberAddress {
@@ -7092,6 +7095,7 @@ export interface StrandedVms {
  * `can_lose_any_node`: whichever node fails, all its VMs could start elsewhere. `cannot_lose`
  * names nodes whose VMs could not. These three are up to 15 s old, or older in large clusters
  * that are nearly full. All parts about nodes are null for callers who may not see them.
+ * `tenant_name` is the one tenant that is counted; it is empty for all tenants.
  */
 export interface SummaryView {
   revision: string;
@@ -7102,6 +7106,7 @@ export interface SummaryView {
   largest_vm: LargestVmView | null;
   can_lose_any_node: boolean | null;
   cannot_lose: string[];
+  tenant_name: string;
 }
 
 /** A node has at most one taint of each key. */

@@ -10,7 +10,7 @@ import { SECTIONS } from "./pages.js";
 import { libraryPath, nounOf, pathOf, tenantOf } from "./parts/events.js";
 import { withValue } from "./parts/fields.js";
 import { Icon } from "./parts/icon.js";
-import { openInItsTenant, useVmsOfOtherTenants } from "./parts/other_tenants.js";
+import { useVmsOfOtherTenants } from "./parts/other_tenants.js";
 import { Dialog } from "./parts/overlay.js";
 
 /** @import { VmRow } from "./api" */
@@ -269,7 +269,7 @@ function* entries(words, others) {
   for (const vm of others) {
     const { name: text, addresses } = vm;
     const about = [`VM of tenant ${tenantOf(vm)}`, ...addresses].join(" ");
-    yield { text, about, addresses, icon: "dot", run: () => openInItsTenant(vm) };
+    yield { text, about, addresses, icon: "dot", run: () => go(vmPath(vm)) };
   }
   yield* objects("node", "node", nodePath, nodeActions, words);
   for (const kind of LIBRARY) {

@@ -1,15 +1,15 @@
 /** Draws what is around every page: the header, the sections, the state of the connection. */
 
-import { Fragment, h, useEffect, useState } from "../vendor/ui.js";
+import { Fragment, h, useEffect, useLayoutEffect, useState } from "../vendor/ui.js";
 import { CellPicker, openAccountMenu, TenantPicker } from "./account_menu.js";
-import { cell, openCell, tenant, waiting } from "./core/api.js";
+import { cell, tenant, waiting } from "./core/api.js";
 import { now } from "./core/clock.js";
 import { time } from "./core/format.js";
 import { useKeys } from "./core/keys.js";
 import { loadAhead, loaded } from "./core/modules.js";
 import { loadPreferences } from "./core/prefs.js";
-import { go, place } from "./core/router.js";
-import { findMe, isSuspended, may, me } from "./core/session.js";
+import { completeAddress, go, isAmbiguous, openCell, place } from "./core/router.js";
+import { findMe, isSuspended, may, me, refusedScope } from "./core/session.js";
 import { forgetAll, tableOf, tables } from "./core/store.js";
 import { connection, follow, heardAt, isEnded } from "./core/stream.js";
 import { MANUAL_BY_TAB, pageAt, roleWith, SECTIONS } from "./pages.js";
@@ -28,23 +28,36 @@ const SAMPLE_ID = /-sample[0-9a-v]{20}$/;
 export function App() {
   const [problem, setProblem] = useState(/** @type {Error | null} */ (null));
   const ask = () => findMe().then(() => setProblem(null), setProblem);
+  const isUnknown = me.value === undefined;
   useEffect(() => {
-    void ask();
-  }, []);
-  if (problem && !me.value) {
-    const toHub = h(Button, { onClick: () => openCell(undefined, "/cells") }, "Go to the hub");
-    return [h(ProblemBand, { problem, retry: ask }), cell.id && toHub];
-  }
+    if (isUnknown) void ask();
+  }, [isUnknown, tenant.value]);
+  if (refusedScope.value) return h(Unopened, { problem: refusedScope.value });
+  if (problem && !me.value) return h(Unopened, { problem, retry: ask });
   if (me.value === undefined) return h("main", { class: "login" }, h(Loading, {}));
   const path = place.value.path;
   if (me.value === null || path === "/login") {
     return [h(Lazy, { key: "login", load: () => import("./pages/login.js") }), h(Overlays, {})];
   }
-  // Everything is read anew for another person or tenant.
+  // Everything is read again for another person; another tenant passes through `isUnknown`.
   return [
-    h(Shell, { key: `${me.value.id ?? me.value.name} ${tenant.value}` }),
+    h(Shell, { key: me.value.id ?? me.value.name }),
     isSuspended.value && h(Lazy, { key: "again", load: () => import("./pages/login/again.js") }),
   ];
+}
+
+/** Says why the console cannot start, and leads to where it can. @param {Parameters<typeof ProblemBand>[0]} props */
+function Unopened(props) {
+  const where = [tenant.value && `tenant ${tenant.value}`, cell.name && `cell ${cell.name}`];
+  const title = where.some(Boolean) ? `Cannot open ${where.filter(Boolean).join(" in ")}` : "";
+  const onClick = () => openCell(undefined, "/");
+  return h(
+    "main",
+    { class: "login" },
+    h("h1", null, "NovaCron"),
+    h(ProblemBand, { ...props, title }),
+    title && h(Button, { onClick }, "Go to the Overview"),
+  );
 }
 
 function Shell() {
@@ -59,9 +72,10 @@ function Shell() {
       removeEventListener("popstate", closeAll);
       // A dialog would cover the login form.
       closeAll();
-      forgetAll();
     };
   }, []);
+  // At once: the next tenant's pages must not find these rows.
+  useLayoutEffect(() => forgetAll, []);
   useKeys([
     ...SECTIONS.filter((each) => may(each.needs)).map((each) => ({
       keys: each.key,
@@ -75,6 +89,13 @@ function Shell() {
   const path = place.value.path;
   const found = pageAt(path);
   useEffect(() => setOpen(false), [path]);
+  const mustAsk = isAmbiguous();
+  useEffect(() => {
+    if (!mustAsk) completeAddress();
+  }, [place.value, me.value]);
+  const content = mustAsk
+    ? h(Lazy, { key: path, load: () => import("./pages/namesakes.js") })
+    : found && h(Permitted, found);
   return h(
     Fragment,
     null,
@@ -119,7 +140,7 @@ function Shell() {
       h(Lost, {}),
       h(Notices, {}),
       found
-        ? h(ManualPage.Provider, { value: manualOf(found.page.section) }, h(Permitted, found))
+        ? h(ManualPage.Provider, { value: manualOf(found.page.section) }, content)
         : h(Band, { look: "info" }, "Page not found. ", h("a", { href: "/vms" }, "Go to VMs")),
     ),
     h(Overlays, {}),

@@ -77,7 +77,6 @@ class CellSummaryView(SummaryView, frozen=True, kw_only=True):
     """The summary of one cell: of one tenant, or of all if ``tenant_name`` is empty."""
 
     cell: str = ""
-    tenant_name: str = ""
 
 
 class IndexView(Struct, frozen=True, kw_only=True):

@@ -15,12 +15,13 @@ from controlplane.features.alerts.port import NotDelivered
 from controlplane.features.alerts.sender import GROUP_S
 from controlplane.features.webhooks.digest import Digest
 from controlplane.features.webhooks.endpoint import message_id
-from controlplane.features.webhooks.event_text import EVENTS_PAGE
+from controlplane.features.webhooks.event_text import with_parameter
 from controlplane.features.webhooks.reconcilers.feed import before
 from controlplane.features.webhooks.reconcilers.http_sender import HttpSender
 from controlplane.features.webhooks.reconcilers.sender import SenderDependencies
 from controlplane.features.webhooks.reconcilers.window import may_be_message_fault
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.services.public_urls import own_cell_name
 from shared.model import DEFAULT_TENANT, Node
 from shared.records.history_entries import Event
 from shared.records.identity import Tenant
@@ -85,7 +86,7 @@ class ChatSender(HttpSender):
                 if not self._may_be_for_content(failure):
                     raise
                 await asyncio.sleep(POLL_S)  # Slack and Google Chat take one message a second
-                await self._post(self._digest.counts(), EVENTS_PAGE)
+                await self._post(self._digest.counts(), self._digest.page({}))
                 log.warning(
                     "webhook %s accepted only the event counts of a message: %s", self.id, failure
                 )
@@ -103,6 +104,7 @@ class ChatSender(HttpSender):
         name = message_id(
             self.dependencies.cell, f"{self._digest.first[0].seq}+{self._digest.count}"
         )
+        page = with_parameter(page, "cell", own_cell_name(self.term.state))
         body = chat_body(self.webhook.form, text, f"{self.dependencies.console()}{page}")
         await self.post(name, body)
 

@@ -58,6 +58,17 @@ def test_cluster_role_gets_the_health_of_all_tenants(admin):
     assert "1 crashed" in admin.does("status")
 
 
+def test_advice_repeats_the_tenant_of_the_command(admin):
+    admin.run("--tenant", "shop", "doctor")
+    assert "novacron --tenant shop vm logs erp" in admin.stdout
+    assert "(novacron --tenant shop doctor suggests fixes)" in admin.does("status --tenant shop")
+
+
+def test_status_as_json_names_its_tenant(admin):
+    assert json.loads(admin.does("status --tenant shop -o json"))["tenant_name"] == "shop"
+    assert json.loads(admin.does("status -o json"))["tenant_name"] == ""
+
+
 def test_health_of_one_tenant_names_it(admin):
     found = findings(admin, "--tenant default")
 

@@ -6,6 +6,7 @@ import tracemalloc
 from datetime import timedelta
 
 import pytest
+from msgspec.structs import replace
 
 from controlplane.features.alerts.chat import TEXT_CHARS_MAX, chat_body
 from controlplane.features.webhooks.digest import Digest
@@ -16,7 +17,7 @@ from shared.text.chat_urls import without_path
 from tests.source_tree import ROOT
 from tests.worlds.features.chat_lines import AT, event
 
-LINK = "https://cloud.example.com/vms/web"
+LINK = "https://cloud.example.com/vms/web?tenant=shop"
 EVENTS = "/activity?tab=events"
 
 
@@ -55,13 +56,20 @@ def shown(text):
     ],
 )
 def test_an_event_is_a_sentence_with_its_page(happened, text, page):
-    assert line(happened) == (text, page)
+    assert line(replace(happened, tenant="")) == (text, page)
+
+
+def test_a_link_names_the_tenant_of_its_events():
+    own, others = event("vm.stopped"), replace(event("vm.stopped"), object="id-2", tenant="u")
+    assert line(own)[1] == "/vms/web?tenant=t"
+    assert line(own, event("vm.stopped", "db"))[1] == f"{EVENTS}&tenant=t"
+    assert line(own, others, own)[1] == f"{EVENTS}&tenant=*"
 
 
 def test_events_of_one_object_are_one_sentence_as_in_the_docs():
     events = event("vm.created"), event("vm.placed", node="node-1"), event("vm.running")
     text = "VM web of tenant shop was created, was placed on n1 and is running"
-    assert line(*events, names={"node-1": "n1", "t": "shop"}) == (text, "/vms/web")
+    assert line(*events, names={"node-1": "n1", "t": "shop"}) == (text, "/vms/web?tenant=shop")
     assert f"{text} {LINK}" in (ROOT / "docs" / "webhooks.md").read_text()
 
 
@@ -77,7 +85,7 @@ def test_a_storm_is_counted_and_does_not_hide_a_crash():
         "1,201 events from 2026-03-02 10:00 to 2026-03-02 10:01 UTC: "
         "VM crashed (1), VM created (600), VM running (600). VM db crashed"
     )
-    assert page == EVENTS
+    assert page == f"{EVENTS}&tenant=t"
     assert shown(text) in (ROOT / "docs" / "webhooks.md").read_text().replace("\n", " ")
 
 

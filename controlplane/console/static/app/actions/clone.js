@@ -8,7 +8,7 @@ import { Button } from "../parts/button.js";
 import { CheckField, errorAt, otherFaults, SelectField, TextField } from "../parts/fields.js";
 import { notifyRequested } from "../parts/notices.js";
 import { Dialog } from "../parts/overlay.js";
-import { Band, ProblemBand } from "../parts/page.js";
+import { Band, DialogCommand, ProblemBand } from "../parts/page.js";
 import { CopyLabels, labelOptions, lookOfNote } from "./copy_labels.js";
 import { Candidates, usePlan } from "./plan.js";
 
@@ -65,7 +65,7 @@ export function CloneDialog({ vm, close }) {
       onClose: close,
       wide: true,
       actions: [
-        h("code", { class: "dialog-command quiet" }, commandOf(vm, choice)),
+        h(DialogCommand, { text: commandOf(vm, choice) }),
         h(Button, { onClick: close }, "Cancel"),
         h(Button, { look: "primary", type: "submit", form: FORM, onClick: clone }, "Clone"),
       ],

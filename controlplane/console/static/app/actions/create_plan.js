@@ -4,6 +4,7 @@ import { h } from "../../vendor/ui.js";
 import { monthName } from "../core/calendar.js";
 import { counted, gib, mib, sentence } from "../core/format.js";
 import { cloudMoney, money, NOT_INCLUDED } from "../core/money.js";
+import { scopedCommand } from "../core/session.js";
 import { Copy } from "../parts/button.js";
 import { Icon } from "../parts/icon.js";
 import { Band, Loading } from "../parts/page.js";
@@ -140,7 +141,7 @@ function Comparison({ planned, isAtCloud }) {
 
 /** @param {{order: VmOrderInput, names: string[]}} props */
 function Command({ order, names }) {
-  const text = commandOf(order, names);
+  const text = scopedCommand(commandOf(order, names));
   return [
     h("h3", { key: "title" }, "Equivalent command"),
     h(

@@ -10,7 +10,7 @@ import { isEnded } from "../core/stream.js";
 import { Button } from "../parts/button.js";
 import { TextField } from "../parts/fields.js";
 import { Dialog } from "../parts/overlay.js";
-import { Band, Loading, ProblemBand, Words } from "../parts/page.js";
+import { Band, DialogCommand, Loading, ProblemBand, Words } from "../parts/page.js";
 import { DrainProgress } from "./drain_progress.js";
 import { Candidates, inShort, usePlan } from "./plan.js";
 import { power } from "./vm.js";
@@ -134,7 +134,7 @@ function DrainPlan({ node, reason, setReason, close, onStart }) {
     h(
       "div",
       { key: "buttons", class: "dialog-buttons" },
-      h("code", { class: "dialog-command quiet" }, commandOf(node, reason, skipped)),
+      h(DialogCommand, { text: commandOf(node, reason, skipped) }),
       !node.cordoned &&
         h(Button, { not, icon: "lock", onClick: () => order("cordon") }, "Cordon only"),
       h(

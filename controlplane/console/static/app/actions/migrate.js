@@ -6,7 +6,7 @@ import { useKeys } from "../core/keys.js";
 import { forbidden } from "../core/session.js";
 import { Button } from "../parts/button.js";
 import { Dialog } from "../parts/overlay.js";
-import { Band, Loading, ProblemBand } from "../parts/page.js";
+import { Band, DialogCommand, Loading, ProblemBand } from "../parts/page.js";
 import { Candidates, usePlan } from "./plan.js";
 
 /** @import { PlannedVm, VmRow } from "../api" */
@@ -52,9 +52,10 @@ export function MigrateDialog({ vm, close }) {
     Dialog,
     {
       title: `Migrate ${vm.name}${vm.node_name ? ` from ${vm.node_name}` : ""}`,
+      isOwned: true,
       onClose: close,
       actions: [
-        h("code", { class: "dialog-command quiet" }, command),
+        h(DialogCommand, { text: command }),
         h(Button, { onClick: close }, "Cancel"),
         h(
           Button,

@@ -48,6 +48,7 @@ export function power(vm, verb) {
   if (!CUTS.has(verb)) return attempt(`${label}: ${vm.name}`, run);
   ask({
     title: `${label} ${vm.name}?`,
+    isOwned: true,
     text: "The guest OS is not shut down first. Unsaved data is lost.",
     verb: label,
     run,
@@ -60,6 +61,7 @@ export function deleteVm(vm) {
   const key = newKey();
   ask({
     title: `Delete ${vm.name}?`,
+    isOwned: true,
     text: vm.cloud
       ? `Its instance at ${vm.cloud} is deleted with the disks created with it. Other disks and addresses stay, and keep costing money. This cannot be undone.`
       : "Its disks and standby copies are also deleted. Volumes are kept. This cannot be undone.",
@@ -73,6 +75,7 @@ function releaseFromCloud(vm) {
   const key = newKey();
   ask({
     title: `Release ${vm.name}?`,
+    isOwned: true,
     text: `Its instance stays at ${vm.cloud}, and keeps costing money outside every limit.`,
     verb: "Release",
     run: () => send("POST", `/vms/${vm.id}/actions/release`, {}, { key }),

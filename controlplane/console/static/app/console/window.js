@@ -1,18 +1,21 @@
 /** Names the document of a console, which a page can embed or open in a window of its own. */
 
+import { cell } from "../core/api.js";
+
 /** @typedef {"screen" | "serial"} Kind */
 
 /**
- * @param {{name: string}} vm
+ * @param {{id: string, tenant: string}} vm
  * @param {Kind} kind
  */
 export function consolePath(vm, kind) {
-  return `/console/term?${new URLSearchParams({ vm: vm.name, kind })}`;
+  const where = { ...(cell.name && { cell: cell.name }), tenant: vm.tenant };
+  return `/console/term?${new URLSearchParams({ vm: vm.id, kind, ...where })}`;
 }
 
 /**
  * Open a console in a window of its own; a second call shows the same window.
- * @param {{id: string, name: string}} vm
+ * @param {{id: string, tenant: string}} vm
  * @param {Kind} kind
  */
 export function openWindow(vm, kind) {

@@ -58,25 +58,21 @@ const READ_TRIES = 3;
 const OVER_LIMIT_MS = 300_000;
 const RETRY_AFTER_MAX_S = 60;
 
-/** The tenant that requests name; "" lets the API choose, "*" lists the objects of all tenants. */
-export const tenant = signal(sessionStorage.getItem("tenant") ?? "");
+const arrival = new URLSearchParams(location.search);
 
-const [cellId = "", cellName = ""] = (sessionStorage.getItem("cell") ?? "").split(" ");
-/** The member of a federation that the hub passes requests to; empty for this cluster itself. */
-export const cell = { id: cellId, name: cellName };
+/** The tenant that requests name; "" lets the API choose, "*" lists the objects of all tenants. */
+export const tenant = signal(arrival.get("tenant") ?? "");
 
 /**
- * Show a page of another cell. The console is loaded again, since revisions, tenants and
- * permissions are all the cell's own.
- * @param {Pick<import("../api").CellView, "cell_id" | "name" | "is_hub"> | undefined} to none for the hub
- * @param {string} path
- * @param {string} [inTenant]
+ * The member of a federation that the hub passes requests to; empty for this cluster itself. The
+ * first answer gives the id, or shows that the name is this cluster's own.
  */
-export function openCell(to, path, inTenant = "") {
-  const isMember = to && !to.is_hub;
-  sessionStorage.setItem("cell", isMember ? `${to.cell_id} ${to.name}` : "");
-  sessionStorage.setItem("tenant", inTenant);
-  location.assign(path);
+export const cell = { id: "", name: arrival.get("cell") ?? "" };
+
+/** Send requests to a member, before any page is shown. @param {string} name */
+export function startInCell(name) {
+  cell.name = name;
+  newest = "";
 }
 
 /** The login, the preferences and the list of cells are the hub's in every cell. */
@@ -165,15 +161,21 @@ export function segment(text) {
 export function headers(path = "") {
   /** @type {Record<string, string>} */
   const all = { "X-Novacron-Console": "1", Accept: "application/json" };
-  if (cell.id && OF_THE_HUB.test(path)) return all;
-  if (cell.id) all["X-Novacron-Cell"] = cell.id;
+  if (cell.name && OF_THE_HUB.test(path)) return all;
+  if (cell.name) all["X-Novacron-Cell"] = cell.id || cell.name;
   if (tenant.value) all["X-Novacron-Tenant"] = tenant.value;
   return all;
 }
 
+/** Only a member's response has a cell's revision. @param {Response} response */
+function identifyCell(response) {
+  cell.id = response.headers.get("X-Novacron-Cell-Revision")?.split(":")[0] ?? "";
+  if (!cell.id) cell.name = "";
+}
+
 /** Return the chosen cell's revision in a response. @param {Response} response */
 function momentOf(response) {
-  if (!cell.id) return response.headers.get("X-Novacron-Revision") ?? "";
+  if (!cell.name) return response.headers.get("X-Novacron-Revision") ?? "";
   return response.headers.get("X-Novacron-Cell-Revision")?.split(":")[1] ?? "";
 }
 
@@ -213,6 +215,7 @@ export async function read(path, options = {}) {
           signal: options.signal ? AbortSignal.any([options.signal, limit]) : limit,
         });
       }, options.signal);
+      if (cell.name && !cell.id && !OF_THE_HUB.test(path)) identifyCell(response);
       const moment = momentOf(response);
       const etag = response.headers.get("ETag") ?? "";
       return { data: await response.json(), moment, etag };

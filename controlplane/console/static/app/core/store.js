@@ -6,7 +6,7 @@
  */
 
 import { batch, signal } from "../../vendor/ui.js";
-import { ApiProblem, isNewer, noteMoment, read } from "./api.js";
+import { ApiProblem, isAborted, isNewer, noteMoment, read } from "./api.js";
 import { may } from "./session.js";
 
 /** @template T @typedef {import("../../vendor/ui.js").Signal<T>} Signal */
@@ -71,6 +71,8 @@ export class Table {
     this.timer = 0;
     /** Calls of `refresh` that no list has answered yet. */
     this.refreshes = 0;
+    /** Aborts the reads of a tenant that is no longer shown. */
+    this.reads = new AbortController();
     this.state = signal(/** @type {"idle" | "loading" | "ready" | "failed"} */ ("idle"));
     this.problem = signal(/** @type {ApiProblem | null} */ (null));
   }
@@ -140,6 +142,7 @@ export class Table {
       await this.#readPages();
       this.state.value = "ready";
     } catch (error) {
+      if (isAborted(error)) return;
       if (!(error instanceof ApiProblem)) throw error;
       this.problem.value = error;
       this.state.value = "failed";
@@ -174,13 +177,15 @@ export class Table {
 
   async #readList() {
     const { path, query, limit = PAGE, keep = Infinity } = this.source;
+    const { signal: ending } = this.reads;
     const listed = new Set();
     /** @type {string | null} */
     let cursor = null;
     let moment = "";
     for (let page = 0; page < PAGES_MAX; page++) {
       const size = page ? limit : FIRST_PAGE;
-      const answer = await read(path, { query: { ...query, limit: size, cursor } });
+      const answer = await read(path, { query: { ...query, limit: size, cursor }, signal: ending });
+      ending.throwIfAborted();
       const data = /** @type {Page<Row>} */ (answer.data);
       moment = data.revision;
       noteMoment(moment);
@@ -224,6 +229,8 @@ export class Table {
   }
 
   forget() {
+    this.reads.abort();
+    this.reads = new AbortController();
     clearTimeout(this.timer);
     this.timer = 0;
     this.rows.clear();

@@ -10,6 +10,7 @@ import {
   ApiProblem,
   address,
   answeredOnce,
+  cell,
   headers,
   isAborted,
   isNewer,
@@ -66,7 +67,8 @@ let position = "";
 /** Follow until the returned function is called. */
 export function follow() {
   const stopping = new AbortController();
-  const channel = new BroadcastChannel(`novacron ${me.peek()?.name ?? ""} ${tenant.peek()}`);
+  const scope = tenant.peek() === "*" ? "*" : me.peek()?.tenant;
+  const channel = new BroadcastChannel(`novacron ${me.peek()?.name ?? ""} ${cell.id} ${scope}`);
   position = newestMoment();
   channel.onmessage = ({ data }) => {
     if (data.frames) take(data.frames);

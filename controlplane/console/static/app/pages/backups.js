@@ -2,7 +2,7 @@
 
 import { h, useState } from "../../vendor/ui.js";
 import { may } from "../core/session.js";
-import { HealthScope } from "../parts/events.js";
+import { HealthScope, OneTenantNote } from "../parts/events.js";
 import { TextField } from "../parts/fields.js";
 import { Card, PageHead } from "../parts/page.js";
 import { Lacking } from "./backups/lacking.js";
@@ -33,6 +33,7 @@ function AllBackups() {
   return h(
     Card,
     { title: "All backups" },
+    h(OneTenantNote, { what: "Backups" }),
     h(TextField, {
       label: "Filter by VM",
       type: "search",

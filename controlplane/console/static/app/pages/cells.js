@@ -1,10 +1,10 @@
 /** Federation: the cells of this hub, the VMs, nodes and alerts of all of them, and membership. */
 
 import { h } from "../../vendor/ui.js";
-import { cell, openCell } from "../core/api.js";
+import { cell } from "../core/api.js";
 import { now } from "../core/clock.js";
 import { useRead } from "../core/read.js";
-import { place } from "../core/router.js";
+import { openCell, place } from "../core/router.js";
 import { findMe, forbidden, may } from "../core/session.js";
 import { Badge, Labels } from "../parts/badge.js";
 import { Button } from "../parts/button.js";
@@ -62,7 +62,7 @@ export default function Cells() {
     }),
     h(Tabs, { tabs, open, label: "Federation" }),
     open === "membership" && h(Membership, {}),
-    open.startsWith("all-") && h(GlobalList, { key: open, kind: open.slice(4), cells: items }),
+    open.startsWith("all-") && h(GlobalList, { key: open, kind: open.slice(4) }),
     open === "cells" &&
       h(
         Card,

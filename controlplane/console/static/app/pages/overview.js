@@ -8,11 +8,19 @@ import { slowNow } from "../core/clock.js";
 import { counted, gib, mib, minute } from "../core/format.js";
 import { loaded } from "../core/modules.js";
 import { useRead } from "../core/read.js";
-import { forbidden, healthTenant, may, me, seesCell } from "../core/session.js";
+import { inTenant, withQuery } from "../core/router.js";
+import { forbidden, healthTenant, may, me, scopedAdvice, seesCell } from "../core/session.js";
 import { table, tables } from "../core/store.js";
 import { events } from "../core/stream.js";
 import { Button } from "../parts/button.js";
-import { followInto, HealthScope, LatestEvents, pathById, pathOf } from "../parts/events.js";
+import {
+  HealthScope,
+  inHealthScope,
+  LatestEvents,
+  OneTenantNote,
+  pathById,
+  pathOf,
+} from "../parts/events.js";
 import { Icon } from "../parts/icon.js";
 import { attempt } from "../parts/notices.js";
 import {
@@ -93,6 +101,7 @@ function Whole() {
       h(
         Card,
         { title: "Recent events" },
+        h(OneTenantNote, { what: "Events of the cluster and" }),
         h(LatestEvents, { last: 12, skip: (event) => STEPS.test(event.kind) }),
       ),
   );
@@ -382,13 +391,15 @@ function Finding({ finding }) {
   const isForeign = owner && owner !== me.value?.tenant_name;
   const own = id && (isForeign ? pathById(kind, id) : pathOf(kind, id, name));
   // Several VMs may be of several tenants. The page of backups covers them all by itself.
-  const onClick = () => {
-    if (owner || (kind === "vm" && path.startsWith("/vms"))) followInto(owner || "*");
-  };
+  const scoped = (/** @type {string} */ href) =>
+    !owner && kind === "vm" && href.startsWith("/vms")
+      ? inHealthScope(href)
+      : inTenant(href, owner);
+  const advice = scopedAdvice(remedy);
   const page = pageFor(code);
   const path = own || (page?.href ?? LISTS[kind] ?? "");
   const next = own ? NEXT[code] : undefined;
-  const link = next ? { ...next, href: next.tab ? `${own}?tab=${next.tab}` : own } : page;
+  const link = next ? { ...next, href: next.tab ? withQuery(own, { tab: next.tab }) : own } : page;
   return h(
     "li",
     null,
@@ -400,14 +411,14 @@ function Finding({ finding }) {
     h(
       "div",
       null,
-      h("strong", null, path ? h("a", { href: path, onClick }, subject) : subject),
+      h("strong", null, path ? h("a", { href: scoped(path) }, subject) : subject),
       `: ${inWords(detail)}`,
       since && h("span", { class: "quiet" }, " · ", h(Ago, { at: since })),
       // The button leads to the same.
-      !next && remedy && h("div", { class: "quiet" }, withPages(remedy)),
+      !next && remedy && h("div", { class: "quiet" }, withPages(advice)),
     ),
     actionFor(finding) ??
-      (link && h("a", { class: "button", href: link.href, onClick }, link.label)),
+      (link && h("a", { class: "button", href: scoped(link.href ?? "") }, link.label)),
   );
 }
 
@@ -456,7 +467,7 @@ function Vms({ vms }) {
 /** @param {{count: number, text: string, href: string}} props */
 function Figure({ count, text, href }) {
   const figure = h("strong", null, count.toLocaleString("en"));
-  return h("li", null, h("a", { href, onClick: () => followInto("*") }, figure, ` ${text}`));
+  return h("li", null, h("a", { href: inHealthScope(href) }, figure, ` ${text}`));
 }
 
 /** How much is allocated to VMs. @param {{room: RoomView}} props */

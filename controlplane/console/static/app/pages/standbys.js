@@ -5,6 +5,7 @@ import { newKey, segment, send } from "../core/api.js";
 import { slowNow } from "../core/clock.js";
 import { counted, duration, sentence } from "../core/format.js";
 import { useRead } from "../core/read.js";
+import { vmPathById } from "../core/router.js";
 import { forbidden } from "../core/session.js";
 import { table } from "../core/store.js";
 import { events } from "../core/stream.js";
@@ -113,7 +114,7 @@ function CoveredVms() {
       head: ["VM", "State", "Latest copy", "Copies", "Job", "Details"],
       empty: h(Empty, null, "No VM matches a job."),
       row: (each) => [
-        h("a", { href: `/vms/${segment(each.vm_name)}?tab=standby` }, each.vm_name),
+        h("a", { href: vmPathById(each.vm, each.vm_name, "standby") }, each.vm_name),
         h(CopyState, { state: each.state }),
         h(When, { at: each.newest_at }),
         each.copies ? `${each.copies} on ${each.copies_on.join(", ")}` : "0",

@@ -5,9 +5,8 @@ import { ApiProblem, read } from "../core/api.js";
 import { useRead } from "../core/read.js";
 import { go, place, vmPath } from "../core/router.js";
 import { table } from "../core/store.js";
-import { Button } from "../parts/button.js";
 import { tenantOf } from "../parts/events.js";
-import { openInItsTenant, useVmsOfOtherTenants } from "../parts/other_tenants.js";
+import { useVmsOfOtherTenants } from "../parts/other_tenants.js";
 import { Band, Empty, Loading, ProblemBand, Tabs } from "../parts/page.js";
 import { ActivityTab } from "./vm/activity.js";
 import { BackupsTab } from "./vm/backups.js";
@@ -84,8 +83,8 @@ function Missing({ reference, all }) {
   if (!others.length) return h(Empty, { action: all }, `The VM ${reference} was not found.`);
   const action = others.map((vm) =>
     h(
-      Button,
-      { onClick: () => openInItsTenant(vm, location.search) },
+      "a",
+      { class: "button", href: vmPath(vm, place.value.query.get("tab") ?? "") },
       `Open in tenant ${tenantOf(vm)}`,
     ),
   );

@@ -53,6 +53,7 @@ export default function VmGroup({ group: reference }) {
       PageHead,
       {
         title: name,
+        isOwned: true,
         back: { href: LIST, label: "VM groups" },
         command: `novacron vm-group show ${quoted(name)}`,
         actions: group && h(Actions, group),

@@ -4,6 +4,7 @@ import { h, useMemo, useState } from "../../vendor/ui.js";
 import { batchForbidden, runBatch, VERBS } from "../actions/batch.js";
 import { createVm, vmActions } from "../actions/vm.js";
 import { inWords } from "../core/advice.js";
+import { tenant } from "../core/api.js";
 import { counted, mib } from "../core/format.js";
 import { useKeys } from "../core/keys.js";
 import { choose, chosen } from "../core/prefs.js";
@@ -14,7 +15,7 @@ import { table, tables } from "../core/store.js";
 import { progress } from "../core/stream.js";
 import { Labels, Phase } from "../parts/badge.js";
 import { Button } from "../parts/button.js";
-import { tenantOf } from "../parts/events.js";
+import { TENANT, tenantOf } from "../parts/events.js";
 import { withValue } from "../parts/fields.js";
 import { grid, ListTools, sorted } from "../parts/grid.js";
 import { openMenu } from "../parts/overlay.js";
@@ -50,12 +51,13 @@ const GROUPS = {
   node: ["node", (vm) => (vm.cloud ? `cloud ${vm.cloud}` : (vm.node_name ?? "no node"))],
   phase: ["state", (vm) => vm.phase],
   flavor: ["flavor", (vm) => vm.flavor ?? "no flavor"],
-  tenant: ["tenant", (vm) => vm.tenant],
+  tenant: ["tenant", tenantOf],
 };
 
 /** @type {Column[]} */
 const COLUMNS = [
   NAME,
+  TENANT,
   PHASE,
   {
     id: "node",
@@ -115,7 +117,7 @@ const COLUMNS = [
       }),
   },
 ];
-const ALWAYS = new Set(["name", "console"]);
+const ALWAYS = new Set(["name", "tenant", "console"]);
 const HIDDEN = ["description", "created"];
 
 export default function Vms() {
@@ -128,7 +130,9 @@ export default function Vms() {
   const [open, setOpen] = useState("");
   const all = vms.all();
   const hidden = new Set(chosen("vmColumnsHidden", HIDDEN));
-  const columns = COLUMNS.filter((each) => ALWAYS.has(each.id) || !hidden.has(each.id));
+  const columns = COLUMNS.filter((each) =>
+    each === TENANT ? tenant.value === "*" : ALWAYS.has(each.id) || !hidden.has(each.id),
+  );
   // The rows load first.
   useColumnData(vms.state.value === "ready" ? columns : []);
 
@@ -162,7 +166,7 @@ export default function Vms() {
       {
         keys: "p",
         does: "Explain placement",
-        run: () => current && go(`${vmPath(current)}?tab=placement`),
+        run: () => current && go(vmPath(current, "placement")),
       },
     ],
     [current],
@@ -235,7 +239,7 @@ function Whereabouts({ vm }) {
   }
   if (vm.waits) {
     const why = inWords(vm.waits.message);
-    return h("a", { class: "why", href: `${vmPath(vm)}?tab=placement`, title: why }, why);
+    return h("a", { class: "why", href: vmPath(vm, "placement"), title: why }, why);
   }
   if (!vm.node_name) return h("span", { class: "quiet" }, "–");
   const name = may("nodes:read")

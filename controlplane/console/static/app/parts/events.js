@@ -4,9 +4,9 @@ import { h } from "../../vendor/ui.js";
 import { segment, tenant } from "../core/api.js";
 import { counted, fullTime, mib, time } from "../core/format.js";
 import { useRead } from "../core/read.js";
-import { vmGroupPath } from "../core/router.js";
-import { chooseTenant, findMe, healthTenant, may, me, seesCell } from "../core/session.js";
-import { table, tableOf } from "../core/store.js";
+import { vmGroupPath, vmPathById, withQuery } from "../core/router.js";
+import { healthTenant, may, me, seesCell } from "../core/session.js";
+import { table, tableOf, tables } from "../core/store.js";
 import { events } from "../core/stream.js";
 import { Loading, ProblemBand } from "./page.js";
 
@@ -387,10 +387,10 @@ export function libraryPath(kind, id, name) {
 
 /** @type {Record<string, (name: string, id: string) => string>} */
 const PATHS = {
-  vm: (name) => `/vms/${segment(name)}`,
+  vm: (name, id) => vmPathById(id, name),
   node: (name) => `/nodes/${segment(name)}`,
   pool: (name, id) => `/storage/pools/${segment(name || id)}`,
-  "vm-group": (name) => vmGroupPath(name),
+  "vm-group": (name, id) => vmGroupPath(name, tables["vm-group"].rows.get(id)?.peek().tenant),
   schedule: (name) => `/automation?tab=schedule&q=${segment(name)}`,
   cluster: () => "/cluster",
   cloud: (name) => `/clouds?cloud=${segment(name)}`,
@@ -507,8 +507,8 @@ export function LatestEvents({ object, last = 50, skip = () => false }) {
   );
 }
 
-/** Return the name of an object's tenant; empty for one of the cluster. @param {{tenant: string}} object */
-export function tenantOf({ tenant }) {
+/** Return the name of an object's tenant; empty for one of the cluster. @param {{tenant?: string}} object */
+export function tenantOf({ tenant = "" }) {
   const known = table("tenant").find(tenant) ?? me.value?.tenants.find(({ id }) => id === tenant);
   return known?.name ?? tenant;
 }
@@ -528,13 +528,28 @@ export function HealthScope() {
   return h("p", { class: "list-counts" }, text);
 }
 
-/**
- * Choose the tenant whose objects a link leads to, if the page covers more than the chosen one.
- * @param {string} name "*" for all
- */
-export function followInto(name) {
-  if (healthTenant.value !== "*" || tenant.value || !hasSeveralTenants()) return;
-  if (name === me.value?.tenant_name) return;
-  chooseTenant(name);
-  void findMe();
+/** Says that a list on a page about the health of all tenants has only one. @param {{what: string}} props */
+export function OneTenantNote({ what }) {
+  if (!isWiderThanTenant()) return null;
+  const all = h("a", { href: `${location.pathname}?tenant=*` }, "Show all tenants");
+  return h("p", { class: "quiet" }, `${what} of tenant ${me.value?.tenant_name} only. `, all);
 }
+
+/** Whether the pages about health cover more than the tenant whose objects are listed. */
+export function isWiderThanTenant() {
+  return !tenant.value && healthTenant.value === "*" && hasSeveralTenants();
+}
+
+/** Return the address of a list for what a page about health has counted. @param {string} address */
+export function inHealthScope(address) {
+  return withQuery(address, { tenant: isWiderThanTenant() ? "*" : "" });
+}
+
+/** @type {import("./grid.js").Column<{tenant?: string}>} */
+export const TENANT = {
+  id: "tenant",
+  title: "Tenant",
+  width: "minmax(90px, 0.8fr)",
+  order: tenantOf,
+  cell: tenantOf,
+};

@@ -1,10 +1,8 @@
-/** Finds VMs in the tenants that the caller may see beside the chosen one, and goes to them. */
+/** Finds VMs in the tenants that the caller may see beside the chosen one. */
 
 import { useEffect, useState } from "../../vendor/ui.js";
 import { ApiProblem, isAborted, pause, read, tenant } from "../core/api.js";
-import { go, vmPath } from "../core/router.js";
-import { chooseTenant, findMe, me, seesCell } from "../core/session.js";
-import { tenantOf } from "./events.js";
+import { me, seesCell } from "../core/session.js";
 
 /** @import { VmRow, VmRowList } from "../api" */
 
@@ -50,11 +48,4 @@ async function readRows(name, signal) {
   );
   const rows = answers.flatMap(({ data }) => /** @type {VmRowList} */ (data).items);
   return rows.filter((row) => row.tenant !== person.tenant && (!isId || row.id === name));
-}
-
-/** Choose a VM's tenant, and open its page. @param {VmRow} vm */
-export function openInItsTenant(vm, query = "") {
-  chooseTenant(tenantOf(vm));
-  void findMe();
-  go(vmPath(vm) + query);
 }

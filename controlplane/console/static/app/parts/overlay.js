@@ -9,7 +9,7 @@ import { h, signal, useEffect, useLayoutEffect, useRef } from "../../vendor/ui.j
 import { Button } from "./button.js";
 import { Field } from "./fields.js";
 import { Icon } from "./icon.js";
-import { ProblemBand } from "./page.js";
+import { ProblemBand, Scope } from "./page.js";
 
 /** @import { Children, VNode } from "../../vendor/ui.js" */
 /**
@@ -78,8 +78,11 @@ function Drawn({ draw }) {
  * @property {Children} [actions] buttons at the bottom, the most usual last
  * @property {boolean} [wide]
  * @property {boolean} [isQuestion] what is typed only confirms, so Escape drops it unasked
+ * @property {boolean} [isOwned] it is about objects of the tenant; by default on the pages of VMs
  * @property {Children} [children]
  */
+
+const OF_TENANT = /^\/(vms|automation)\b/;
 
 /** Fields into which people type, unlike those that they choose or search with. */
 const TYPED_INTO = "textarea, input:not([type=checkbox], [type=radio], [type=search], [type=file])";
@@ -88,7 +91,7 @@ const TYPED_INTO = "textarea, input:not([type=checkbox], [type=radio], [type=sea
  * A dialog with the focus inside. Escape closes it, after a question if something was typed.
  * @param {DialogProps} props
  */
-export function Dialog({ title, onClose, actions, wide, isQuestion, children }) {
+export function Dialog({ title, onClose, actions, wide, isQuestion, isOwned, children }) {
   const typed = useRef(/** @type {Set<HTMLInputElement>} */ (new Set())).current;
   const element = useRef(/** @type {HTMLDialogElement | null} */ (null));
   useEffect(() => {
@@ -132,6 +135,7 @@ export function Dialog({ title, onClose, actions, wide, isQuestion, children }) 
       "header",
       null,
       h("h2", null, title),
+      h(Scope, { isOwned: isOwned ?? OF_TENANT.test(location.pathname) }),
       h(Button, { look: "quiet", icon: "cross", label: "Close", onClick: onClose }),
     ),
     h("div", { class: "dialog-body" }, children),
@@ -143,22 +147,24 @@ export function Dialog({ title, onClose, actions, wide, isQuestion, children }) 
  * Ask before something that stops or ends objects. The focus is on Cancel; if it cannot be undone,
  * the number of two objects or more has to be typed.
  * @param {{title: string, text?: Children, names?: string[], typed?: string, isFinal?: boolean,
- *   verb: string, run: () => Promise<unknown>}} question `typed` is what has to be typed, such as
- *   the object's name; `isFinal` says that it cannot be undone
+ *   isOwned?: boolean, verb: string, run: () => Promise<unknown>}} question `typed` is what has to
+ *   be typed, such as the object's name; `isFinal` says that it cannot be undone
  */
-export function ask({ title, text, names = [], typed = "", isFinal = true, verb, run }) {
+export function ask({ title, text, names = [], typed = "", isFinal = true, isOwned, verb, run }) {
   const wanted = typed || (isFinal && names.length > 1 ? `${names.length}` : "");
   const label = typed ? `Type ${typed} to confirm` : `Type the count, ${wanted}, to confirm`;
-  openDialog((close) => h(Question, { title, text, names, wanted, label, verb, run, close }));
+  openDialog((close) =>
+    h(Question, { title, text, names, wanted, label, isOwned, verb, run, close }),
+  );
 }
 
 const NAMES_SHOWN = 20;
 
 /**
  * @param {{title: string, text: Children, names: string[], wanted: string, label: string,
- *   verb: string, run: () => Promise<unknown>, close: () => void}} props
+ *   isOwned?: boolean, verb: string, run: () => Promise<unknown>, close: () => void}} props
  */
-function Question({ title, text, names, wanted, label, verb, run, close }) {
+function Question({ title, text, names, wanted, label, isOwned, verb, run, close }) {
   const typed = useRef(/** @type {HTMLInputElement | null} */ (null));
   const fault = useRef(signal("")).current;
   const problem = useRef(signal(/** @type {Error | null} */ (null))).current;
@@ -182,6 +188,7 @@ function Question({ title, text, names, wanted, label, verb, run, close }) {
     {
       title,
       isQuestion: true,
+      isOwned,
       onClose: close,
       actions: [
         h(Button, { onClick: close, autofocus: true }, "Cancel"),

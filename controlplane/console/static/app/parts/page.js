@@ -4,6 +4,7 @@ import { createContext, h, useContext, useEffect, useState } from "../../vendor/
 import { slowNow } from "../core/clock.js";
 import { ago, fullTime, sentence } from "../core/format.js";
 import { loaded } from "../core/modules.js";
+import { cellName, scopedAdvice, scopedCommand, tenantName } from "../core/session.js";
 import { Button, Copy } from "./button.js";
 import { Icon } from "./icon.js";
 
@@ -18,10 +19,10 @@ export const ManualPage = createContext("");
 /**
  * The head of a page, with its manual page and the command that does or shows the same.
  * @param {{title: Children, name?: string, back?: {href: string, label: string},
- *   actions?: Children, command?: string, children?: Children}} props `name` is the title of the
- *   window if it is not text
+ *   actions?: Children, command?: string, isOwned?: boolean, children?: Children}} props `name` is
+ *   the title of the window if it is not text; `isOwned`: the page is about a tenant's object
  */
-export function PageHead({ title, name, back, actions, command, children }) {
+export function PageHead({ title, name, back, actions, command, isOwned, children }) {
   useEffect(() => {
     document.title = `${name ?? title} · NovaCron`;
   }, [name, title]);
@@ -38,12 +39,26 @@ export function PageHead({ title, name, back, actions, command, children }) {
     back && h("a", { class: "back", href: back.href }, h(Icon, { name: "left" }), back.label),
     h("h1", { tabIndex: -1 }, title),
     children,
+    back && h(Scope, { isOwned }),
     h("div", { class: "page-actions" }, help, actions, command && h(Command, { text: command })),
   );
 }
 
+/** Names the cell, and for a tenant's objects the tenant. @param {{isOwned?: boolean}} props */
+export function Scope({ isOwned }) {
+  const [owner, cell] = [isOwned && tenantName(), cellName()];
+  const text = [owner && `tenant ${owner}`, cell && `cell ${cell}`].filter(Boolean).join(" · ");
+  return text && h("span", { class: "scope quiet" }, text);
+}
+
+/** Shows the command line that does the same as a dialog. @param {{text: string}} props */
+export function DialogCommand({ text }) {
+  return h("code", { class: "dialog-command quiet" }, scopedCommand(text));
+}
+
 /** Copies the command line that does the same as the page. @param {{text: string}} props */
-export function Command({ text }) {
+export function Command(props) {
+  const text = scopedCommand(props.text);
   return h(
     "span",
     { class: "command", title: text },
@@ -127,7 +142,7 @@ export function Loading({ rows = 6 }) {
  * @param {{text: string}} props
  */
 export function Words({ text }) {
-  return sentence(text)
+  return scopedAdvice(sentence(text))
     .split("`")
     .map((part, index) => (index % 2 ? h("code", null, part) : part));
 }

@@ -10,14 +10,6 @@ function isForeign(vm) {
   return healthTenant.value === "*" && vm.tenant !== me.value?.tenant;
 }
 
-/**
- * Return a VM's page; by its id in another tenant, as the chosen one may have the same name.
- * @param {{id: string, name: string, tenant: string}} vm
- */
-export function anyVmPath(vm) {
-  return vmPath(isForeign(vm) ? { name: vm.id } : vm);
-}
-
 /** Return a VM's name, with its tenant if that is another. @param {{name: string, tenant: string}} vm */
 export function anyVmName(vm) {
   return isForeign(vm) ? `${vm.name} (tenant ${tenantOf(vm)})` : vm.name;
@@ -25,5 +17,5 @@ export function anyVmName(vm) {
 
 /** @param {{vm: {id: string, name: string, tenant: string}, tab?: string}} props */
 export function AnyVmLink({ vm, tab }) {
-  return h("a", { href: anyVmPath(vm) + (tab ? `?tab=${tab}` : "") }, anyVmName(vm));
+  return h("a", { href: vmPath(vm, tab) }, anyVmName(vm));
 }

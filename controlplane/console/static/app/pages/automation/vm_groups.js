@@ -1,10 +1,8 @@
 /** VM groups: their list, and what the page of one group shares with it. */
 
 import { h } from "../../../vendor/ui.js";
-import { tenant } from "../../core/api.js";
 import { vmGroupPath } from "../../core/router.js";
 import { Badge } from "../../parts/badge.js";
-import { tenantOf } from "../../parts/events.js";
 import { NAME } from "../library/kind.js";
 import { textColumn, WIDE_PX } from "../networks/details.js";
 import { addGroup, groupActions, notWritable, versionText } from "./vm_group_actions.js";
@@ -38,13 +36,9 @@ export const VM_GROUP = {
   menu: groupActions,
 };
 
-/** Groups of different tenants can have the same name. @param {VmGroupView} group */
+/** @param {VmGroupView} group */
 function nameCell(group) {
-  const isAll = tenant.value === "*";
-  return [
-    h("a", { href: vmGroupPath(isAll ? group.id : group.name) }, group.name),
-    isAll && h("span", { class: "quiet" }, ` ${tenantOf(group)}`),
-  ];
+  return h("a", { href: vmGroupPath(group.name, group.tenant) }, group.name);
 }
 
 /**

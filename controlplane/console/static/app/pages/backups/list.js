@@ -1,13 +1,15 @@
 /** A list of backups, with what can be done with each. */
 
 import { h } from "../../../vendor/ui.js";
-import { newKey, segment, send } from "../../core/api.js";
+import { newKey, segment, send, tenant } from "../../core/api.js";
 import { bytes, counted, fullTime, gib } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
+import { vmPathById } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
 import { events } from "../../core/stream.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
+import { tenantOf } from "../../parts/events.js";
 import { attempt } from "../../parts/notices.js";
 import { ask, openDialog, openMenu } from "../../parts/overlay.js";
 import { Ago, Empty, Loading, ProblemBand } from "../../parts/page.js";
@@ -38,7 +40,7 @@ export function BackupList({ answer, withVm }) {
       Table,
       {
         key: "table",
-        titles: withVm ? ["VM", ...titles] : titles,
+        titles: withVm ? ["VM", ...(tenant.value === "*" ? ["Tenant"] : []), ...titles] : titles,
         label: "Backups",
       },
       data.items.map((each) => h(Row, { key: each.id, backup: each, withVm })),
@@ -71,12 +73,13 @@ function Row({ backup, withVm }) {
   ];
   const isCopy = backup.vm.startsWith("import-");
   const vm = backup.vm_exists
-    ? h("a", { href: `/vms/${segment(backup.vm_name)}?tab=backups` }, backup.vm_name)
+    ? h("a", { href: vmPathById(backup.vm, backup.vm_name, "backups") }, backup.vm_name)
     : [backup.vm_name, h("small", { class: "quiet" }, isCopy ? " import" : " deleted")];
   return h(
     "tr",
     null,
     withVm && h("th", { scope: "row" }, vm),
+    withVm && tenant.value === "*" && h("td", null, tenantOf(backup)),
     h(withVm ? "td" : "th", withVm ? null : { scope: "row" }, made),
     h("td", null, backup.target_name),
     h("td", { title: backup.disks.join(", ") }, gib(backup.size_gib)),

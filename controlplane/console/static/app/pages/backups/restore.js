@@ -18,7 +18,7 @@ import {
 import { choices } from "../../parts/form.js";
 import { notifyRequested } from "../../parts/notices.js";
 import { Dialog } from "../../parts/overlay.js";
-import { Band, ProblemBand } from "../../parts/page.js";
+import { Band, DialogCommand, ProblemBand } from "../../parts/page.js";
 
 /** @import { BackupView } from "../../api" */
 
@@ -79,7 +79,7 @@ export function RestoreDialog({ backup, close }) {
       onClose: close,
       wide: true,
       actions: [
-        h("code", { class: "dialog-command quiet" }, commandOf(backup, choice)),
+        h(DialogCommand, { text: commandOf(backup, choice) }),
         h(Button, { onClick: close }, "Cancel"),
         h(Button, { look: "primary", type: "submit", form: FORM, onClick: restore }, "Restore"),
       ],

@@ -1,8 +1,9 @@
 /** The hub's dialogs: joining, changing and removing a cell, and creating a VM in any cell. */
 
 import { h } from "../../../vendor/ui.js";
-import { newKey, openCell, segment, send } from "../../core/api.js";
+import { newKey, segment, send } from "../../core/api.js";
 import { quoted } from "../../core/format.js";
+import { openCell } from "../../core/router.js";
 import { openForm } from "../../parts/form.js";
 import { ask } from "../../parts/overlay.js";
 

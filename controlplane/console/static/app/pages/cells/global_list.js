@@ -1,11 +1,10 @@
 /** Lists the VMs, nodes or alerts of all cells, page by page, and says how old each part is. */
 
 import { h, useState } from "../../../vendor/ui.js";
-import { openCell } from "../../core/api.js";
 import { now } from "../../core/clock.js";
 import { mib } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
-import { nodePath, vmPath } from "../../core/router.js";
+import { nodePath, vmPath, withQuery } from "../../core/router.js";
 import { Badge, NodeState, Phase } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { TextField } from "../../parts/fields.js";
@@ -13,7 +12,7 @@ import { listing } from "../../parts/listing.js";
 import { Ago, Band, Card, Empty, ProblemBand } from "../../parts/page.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
-/** @import { CellView, GlobalAlertView, GlobalNodeRow, GlobalVmRow } from "../../api" */
+/** @import { GlobalAlertView, GlobalNodeRow, GlobalVmRow } from "../../api" */
 /** @typedef {(text: string, path: string, tenant?: string) => Children} Link into the row's cell */
 
 export const POLL_MS = 3000;
@@ -26,7 +25,7 @@ const KINDS = {
     label: "VMs",
     head: ["VM", "Tenant", "State", "Size", "Addresses"],
     row: (/** @type {GlobalVmRow} */ vm, link) => [
-      link(vm.name, vmPath(vm), vm.tenant_name),
+      link(vm.name, vmPath({ name: vm.name }), vm.tenant_name),
       vm.tenant_name,
       [h(Phase, { vm }), vm.cloud && ` at cloud ${vm.cloud}`],
       `${vm.vcpus} vCPU, ${mib(vm.memory_mib)}`,
@@ -54,8 +53,8 @@ const KINDS = {
   },
 };
 
-/** @param {{kind: string, cells: readonly CellView[]}} props */
-export function GlobalList({ kind, cells }) {
+/** @param {{kind: string}} props */
+export function GlobalList({ kind }) {
   const [search, setSearch] = useState("");
   const [cursors, setCursors] = useState(/** @type {string[]} */ ([]));
   const known = KINDS[kind];
@@ -71,17 +70,9 @@ export function GlobalList({ kind, cells }) {
   };
   /** @param {GlobalVmRow} item */
   const row = (item) => {
-    const owner = cells.find(({ name }) => name === item.cell);
     /** @type {Link} */
-    const link = (text, href, tenant) => {
-      /** @param {Event} event */
-      const onClick = (event) => {
-        event.preventDefault();
-        event.stopPropagation();
-        if (owner) openCell(owner, href, tenant);
-      };
-      return h("a", { href, onClick }, text);
-    };
+    const link = (text, path, tenant) =>
+      h("a", { href: withQuery(path, { cell: item.cell, tenant }) }, text);
     const stale = item.stale && h(Badge, { look: "warn", icon: "alert" }, "last known");
     return [[item.cell, " ", stale], ...known.row(/** @type {Row} */ (item), link)];
   };

@@ -1,7 +1,7 @@
 /** The control plane's backup, and the end of an upgrade. */
 
 import { h } from "../../../vendor/ui.js";
-import { BASE, send } from "../../core/api.js";
+import { BASE, cell, send } from "../../core/api.js";
 import { duration } from "../../core/format.js";
 import { forbidden, may } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
@@ -36,13 +36,22 @@ export function Maintenance() {
       h(
         "p",
         { class: "buttons" },
-        may("cluster:backup")
+        // A plain link names no cell, and would fetch the hub's backup.
+        may("cluster:backup") && !cell.id
           ? h(
               "a",
               { class: "button", href: `${BASE}/cluster/backup`, download: "" },
               "Download backup",
             )
-          : h(Button, { not: forbidden("cluster:backup") }, "Download backup"),
+          : h(
+              Button,
+              {
+                not: cell.id
+                  ? `run novacron --cell ${cell.name} cluster backup FILE`
+                  : forbidden("cluster:backup"),
+              },
+              "Download backup",
+            ),
       ),
       h("p", { class: "quiet" }, "To restore it, run novacron cluster restore."),
     ),

@@ -1,14 +1,15 @@
 /** A page that lists, adds and deletes the objects of one kind. */
 
 import { h, useEffect, useMemo } from "../../../vendor/ui.js";
-import { segment, send } from "../../core/api.js";
+import { segment, send, tenant } from "../../core/api.js";
 import { counted } from "../../core/format.js";
 import { useKeys } from "../../core/keys.js";
 import { place, setQuery } from "../../core/router.js";
 import { filter, searchWarning } from "../../core/search.js";
-import { forbidden } from "../../core/session.js";
+import { forbidden, me } from "../../core/session.js";
 import { table, tables } from "../../core/store.js";
 import { Button } from "../../parts/button.js";
+import { TENANT } from "../../parts/events.js";
 import { grid, ListTools, sorted } from "../../parts/grid.js";
 import { ask, openMenu } from "../../parts/overlay.js";
 import { Empty, Loading, PageHead, ProblemBand } from "../../parts/page.js";
@@ -16,7 +17,7 @@ import { Empty, Loading, PageHead, ProblemBand } from "../../parts/page.js";
 /** @type {Record<string, (row: {name: string}) => unknown>} */
 const FIELDS = { name: (row) => row.name };
 
-/** @typedef {{id: string, name: string, protected?: boolean}} Row */
+/** @typedef {{id: string, name: string, tenant?: string, protected?: boolean}} Row */
 /** Each kind has its own rows. @typedef {import("./kind.js").Kind<any>} Kind */
 
 /** Backends, gateway faults and free space change without an event of the listed object. */
@@ -67,9 +68,11 @@ function Objects({ kind }) {
   const sort = query.get("sort") ?? "name";
   const all = objects.all();
   const columns = [...kind.columns, actionColumn(kind)];
+  const isOfTenants = tenant.value === "*" && all.some((row) => "tenant" in row);
+  if (isOfTenants && !columns.some(({ id }) => id === TENANT.id)) columns.splice(1, 0, TENANT);
   const shown = useMemo(() => {
     const test = filter(search, FIELDS, (row) => JSON.stringify(row));
-    return sorted(all.filter(test), kind.columns, sort);
+    return sorted(all.filter(test), columns, sort);
   }, [all, search, sort]);
   useKeys([{ keys: "n", does: `Add ${kind.noun}`, run: kind.make }], [kind]);
   return [
@@ -144,6 +147,7 @@ function itemsFor(kind, row) {
         ask({
           title: `Delete the ${kind.noun} ${row.name}?`,
           text: kind.lost?.(row) ?? "Existing VMs are not affected.",
+          isOwned: !!row.tenant && row.tenant === me.value?.tenant,
           verb: "Delete",
           run: () => send("DELETE", `/${kind.id}s/${segment(row.id)}`),
         }),

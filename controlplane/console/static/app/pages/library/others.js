@@ -2,8 +2,9 @@
 
 import { h } from "../../../vendor/ui.js";
 import { LocalPoolWarning, poolChoices } from "../../actions/pools.js";
-import { segment, send } from "../../core/api.js";
+import { send } from "../../core/api.js";
 import { gib, mib } from "../../core/format.js";
+import { vmPath } from "../../core/router.js";
 import { forbidden, may } from "../../core/session.js";
 import { Labels } from "../../parts/badge.js";
 import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
@@ -139,7 +140,11 @@ export const VOLUME = {
       order: (row) => row.vm_name ?? "",
       cell: (row) =>
         row.vm_name
-          ? h("a", { href: `/vms/${segment(row.vm_name)}?tab=disks` }, row.vm_name)
+          ? h(
+              "a",
+              { href: vmPath({ name: row.vm_name, tenant: row.tenant }, "disks") },
+              row.vm_name,
+            )
           : h("span", { class: "quiet", title: originOf(row) }, originOf(row) || "not attached"),
     },
     CREATED,

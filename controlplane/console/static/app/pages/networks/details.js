@@ -1,12 +1,10 @@
 /** Columns and the details dialog that the tabs of the Networks page share. */
 
 import { h } from "../../../vendor/ui.js";
-import { tenant } from "../../core/api.js";
 import { forbidden } from "../../core/session.js";
 import { table } from "../../core/store.js";
 import { Badge } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
-import { tenantOf } from "../../parts/events.js";
 import { Icon } from "../../parts/icon.js";
 import { Dialog, openDialog } from "../../parts/overlay.js";
 import { Band } from "../../parts/page.js";
@@ -48,9 +46,6 @@ export function editable(kind) {
   /** @param {Row} row */
   const cell = (row) => [
     h("button", { type: "button", class: "link", onClick: () => show(row) }, row.name),
-    tenant.value === "*" &&
-      row.tenant &&
-      h("span", { class: "quiet" }, ` ${tenantOf({ tenant: row.tenant })}`),
     kind.warnings(row).length > 0 && [
       " ",
       h(

@@ -2,6 +2,7 @@
 
 import { h } from "../../../vendor/ui.js";
 import { segment, send } from "../../core/api.js";
+import { vmPathById } from "../../core/router.js";
 import { table } from "../../core/store.js";
 import { Badge } from "../../parts/badge.js";
 import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
@@ -184,7 +185,7 @@ function backendRow({ vm, vm_name, address, state, blocked }) {
   return h(
     "tr",
     { key: `${vm} ${address}` },
-    h("th", { scope: "row" }, h("a", { href: `/vms/${segment(vm_name)}?tab=network` }, vm_name)),
+    h("th", { scope: "row" }, h("a", { href: vmPathById(vm, vm_name, "network") }, vm_name)),
     h("td", { class: "mono" }, address),
     h(
       "td",

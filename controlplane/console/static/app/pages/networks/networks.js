@@ -4,7 +4,7 @@ import { h } from "../../../vendor/ui.js";
 import { segment, send } from "../../core/api.js";
 import { counted, quoted } from "../../core/format.js";
 import { forbidden, may, seesCell } from "../../core/session.js";
-import { tenantOf } from "../../parts/events.js";
+import { TENANT } from "../../parts/events.js";
 import { choices, numberOf, openForm } from "../../parts/form.js";
 import { CREATED, NAME } from "../library/kind.js";
 import { WIDE_PX } from "./details.js";
@@ -39,13 +39,7 @@ export const NETWORK = {
     "VMs connect to a bridge or VLAN, a NAT network, or a tenant's private overlay network that spans the nodes.",
   columns: [
     NAME,
-    {
-      id: "tenant",
-      title: "Tenant",
-      width: "minmax(90px, 0.8fr)",
-      order: tenantOf,
-      cell: tenantOf,
-    },
+    TENANT,
     { id: "sort", title: "Type", width: "minmax(130px, 2fr)", cell: reach },
     {
       id: "subnet",

@@ -15,7 +15,7 @@ import { forbidden } from "../../core/session.js";
 import { tables } from "../../core/store.js";
 import { isEnded } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
-import { followInto } from "../../parts/events.js";
+import { inHealthScope } from "../../parts/events.js";
 import { Icon } from "../../parts/icon.js";
 import { Ago, Band, Card } from "../../parts/page.js";
 import { AnyVmLink } from "../../parts/vm_links.js";
@@ -424,8 +424,7 @@ function Left({ vms, row }) {
           h(
             "a",
             {
-              href: `/vms?q=${encodeURIComponent(`node:${row.name}`)}`,
-              onClick: () => followInto("*"),
+              href: inHealthScope(`/vms?q=${encodeURIComponent(`node:${row.name}`)}`),
             },
             `${members.length - NAMES_SHOWN} more`,
           ),

@@ -1,18 +1,17 @@
 /** The VMs of one node. */
 
 import { h } from "../../../vendor/ui.js";
-import { tenant } from "../../core/api.js";
 import { slowNow } from "../../core/clock.js";
 import { counted } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
-import { place, setQuery } from "../../core/router.js";
-import { healthTenant, me } from "../../core/session.js";
+import { place, setQuery, vmPath } from "../../core/router.js";
+import { me } from "../../core/session.js";
 import { table } from "../../core/store.js";
-import { hasSeveralTenants } from "../../parts/events.js";
+import { isWiderThanTenant } from "../../parts/events.js";
 import { grid, sorted } from "../../parts/grid.js";
 import { Empty, Loading } from "../../parts/page.js";
 import { MEMORY, NAME, PHASE, VCPUS } from "../../parts/vm_columns.js";
-import { AnyVmLink, anyVmPath } from "../../parts/vm_links.js";
+import { AnyVmLink } from "../../parts/vm_links.js";
 
 /** @import { NodeRow, VmRow, VmRowList } from "../../api" */
 
@@ -39,7 +38,7 @@ const COLUMNS = [
  * @param {Pick<NodeRow, "id" | "allocated">} node
  */
 export function useNodeVms(node) {
-  const isWider = !tenant.value && healthTenant.value === "*" && hasSeveralTenants();
+  const isWider = isWiderThanTenant();
   const { data } = useRead(isWider ? "/vms" : null, [node, slowNow.value], {
     query: { view: "row", node: node.id, limit: ROWS_MAX },
     tenant: "*",
@@ -82,7 +81,7 @@ export function NodeVms({ row }) {
         columns: COLUMNS,
         sort,
         onSort: (next) => setQuery({ sort: next === "name" ? "" : next }),
-        href: anyVmPath,
+        href: vmPath,
       }),
     ),
   ];

@@ -43,7 +43,7 @@ export function Violations({ title, tabs }) {
   /** @param {ViolationView} item */
   const row = (item) => [
     [
-      h("a", { href: vmPath({ name: item.vm }) }, item.vm_name),
+      h("a", { href: vmPath({ name: item.vm, tenant: item.tenant }) }, item.vm_name),
       isAll && h("span", { class: "quiet" }, ` ${item.tenant_name}`),
     ],
     `${item.rule_name} (${item.mode})`,

@@ -3,7 +3,7 @@
 import { h, useState } from "../../../vendor/ui.js";
 import { segment, send, tenant } from "../../core/api.js";
 import { bytes, mib, sentence } from "../../core/format.js";
-import { forbidden } from "../../core/session.js";
+import { forbidden, scopedAdvice } from "../../core/session.js";
 import { Badge } from "../../parts/badge.js";
 import { Button, Copy } from "../../parts/button.js";
 import { Chart } from "../../parts/chart.js";
@@ -49,14 +49,16 @@ export function Recommendation({ item, onChange }) {
     ),
     gains && h("p", null, h("strong", null, sentence(gains))),
     item.action === "none" &&
-      item.commands.map((text) =>
-        h(
-          "div",
-          { class: "command-text" },
-          h("code", null, text),
-          h(Copy, { text, label: `Copy ${text}` }),
+      item.commands
+        .map(scopedAdvice)
+        .map((text) =>
+          h(
+            "div",
+            { class: "command-text" },
+            h("code", null, text),
+            h(Copy, { text, label: `Copy ${text}` }),
+          ),
         ),
-      ),
     dismissed &&
       h(
         "p",
@@ -81,7 +83,7 @@ function Actions({ item, onChange }) {
       verb: `${verb}`,
       text: consequence(item),
       fields: [],
-      command: () => item.commands.join("; "),
+      command: () => item.commands.map(scopedAdvice).join("; "),
       send: (_, key) =>
         send("POST", `${path}/apply`, { deadline_s: SHUTDOWN_MINUTES * 60 }, { key }),
       after: onChange,

@@ -78,6 +78,7 @@ export function Head({ row }) {
     PageHead,
     {
       title: row.name,
+      isOwned: true,
       back: { href: "/vms", label: "VMs" },
       command: `novacron vm show ${quoted(row.name)}`,
       actions: [

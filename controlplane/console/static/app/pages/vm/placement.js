@@ -7,7 +7,7 @@ import { segment } from "../../core/api.js";
 import { counted, gib, mib, quoted, sentence } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { groupOf, selectorOf, tolerationOf } from "../../core/selector.js";
-import { may } from "../../core/session.js";
+import { may, scopedCommand } from "../../core/session.js";
 import { table } from "../../core/store.js";
 import { Badge } from "../../parts/badge.js";
 import { Card, Facts, Loading, Meter, ProblemBand } from "../../parts/page.js";
@@ -114,7 +114,7 @@ function FitsAfter({ room, vm }) {
     "p",
     null,
     `The VM fits on ${room.node_name} after ${moves}: `,
-    h("code", null, command),
+    h("code", null, scopedCommand(command)),
   );
 }
 

@@ -4,6 +4,7 @@ import { h } from "../../../vendor/ui.js";
 import { segment } from "../../core/api.js";
 import { counted, fullTime, quoted } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
+import { scopedCommand } from "../../core/session.js";
 import { Button } from "../../parts/button.js";
 import { attempt } from "../../parts/notices.js";
 import { Ago, Card, Empty, Facts, Loading, PageHead, Words } from "../../parts/page.js";
@@ -100,7 +101,7 @@ function DeadLetters({ webhook }) {
         "p",
         { class: "quiet" },
         `${counted(older, "older message")} not shown: `,
-        h("code", null, `novacron webhook dead-letters ${quoted(name)}`),
+        h("code", null, scopedCommand(`novacron webhook dead-letters ${quoted(name)}`)),
       ),
   );
 }
