@@ -102,6 +102,7 @@ class PlannedVm(Struct, frozen=True):
     disk_move: PlannedDiskMove | None = None
     price: MonthPriceView | None = None
     clouds: tuple[CloudOffer, ...] = ()
+    copy_gib: int | None = None
 
 
 class LossView(Struct, frozen=True):

@@ -205,14 +205,16 @@ def planned_vm(context: Context, vm: Vm, action: str, placement: PlacementView |
 
 
 def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -> PlannedVm:
-    """Return a planned migration with notes on its risks for the VM's data."""
+    """Return a planned migration with what it copies, and notes on its risks for the VM's data."""
     qemu = "" if source.inventory is None else source.inventory.versions.qemu
     target = context.state.nodes.get(planned.target or "")
     if planned.action != MOVE or target is None:
         return planned
     exposed = same_node_notes(context.state.standby_series_of(vm.id), target.record)
-    planned = replace(planned, notes=(*planned.notes, *exposed))
-    if not loses_writes(qemu) or is_stopped(vm) or not copied_disks(vm, source, target.record):
+    copied = copied_disks(vm, source, target.record)
+    copy_gib = sum(disk.size_gib for disk in vm.spec.disks if disk.name in copied)
+    planned = replace(planned, notes=(*planned.notes, *exposed), copy_gib=copy_gib)
+    if not loses_writes(qemu) or is_stopped(vm) or not copied:
         return planned
     message = (
         "a bug in its node's QEMU can lose guest writes at the start of the copy of its local "

@@ -98,7 +98,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     not exist yet, and ``made_as`` for all others. ``notes`` say what else the write changes.
     ``missing_s`` is how much of the guest's work a start from a copy would lose. ``price`` is that
     of a new VM on the cluster's nodes, and null while no price list applies. ``clouds`` compares
-    the same VM at each cloud.
+    the same VM at each cloud. ``copy_gib`` is the size of the disks that a migration copies.
     """
 
     vm: str | None
@@ -116,6 +116,7 @@ class PlannedVm(Struct, frozen=True, kw_only=True):
     disk_move: PlannedDiskMove | None = None
     price: MonthPriceView | None = None
     clouds: tuple[CloudOffer, ...] = ()
+    copy_gib: int | None = None
 
 
 class LossView(Struct, frozen=True, kw_only=True):

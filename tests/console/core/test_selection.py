@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from playwright.sync_api import Page, expect
 
-from shared.model import Power
+from shared.model import DEFAULT_TENANT, DiskSpec, Power, Vm
+from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 
@@ -67,3 +69,36 @@ def test_a_key_cordons_no_hidden_node(cell: ServedWorld, open_page: Open) -> Non
     page.keyboard.press("u")
 
     expect(page.get_by_role("dialog")).to_have_count(0)
+
+
+def test_selected_vms_migrate_only_after_their_plan(cell: ServedWorld, open_page: Open) -> None:
+    def add_disk() -> Vm:
+        state = cell.world.state
+        vm = state.named(Vm, "web-5", DEFAULT_TENANT)
+        assert vm is not None
+        disks = (DiskSpec(name="root", size_gib=7),)
+        state.put(replace(vm, spec=replace(vm.spec, disks=disks)), state.revision)
+        return vm
+
+    def migrating() -> set[str]:
+        return {stored.record.target for stored in cell.world.state.operations.values()}
+
+    vm, before = cell.call(add_disk), cell.call(migrating)
+    page = open_page(cell, "/vms?q=name:web-5,report-1")
+    for name in ("web-5", "report-1"):
+        page.get_by_label(f"Select {name}", exact=True).check()
+    page.get_by_role("toolbar").get_by_role("button", name="Migrate").click()
+
+    dialog = page.get_by_role("dialog")
+    expect(dialog).to_contain_text("1 VM to migrate · up to 7 GiB of disks to copy · 1 cannot")
+    expect(dialog.get_by_role("row", name="web-5")).to_contain_text("n1n2")
+    expect(dialog.get_by_role("row", name="report-1")).to_contain_text("stays")
+    assert barriers(page) == {}
+    dialog.get_by_label("Destination").select_option(label="n4")
+    expect(dialog).to_contain_text("0 VMs to migrate")
+    dialog.get_by_label("Destination").select_option(label="n2")
+    assert cell.call(migrating) == before
+
+    dialog.get_by_role("button", name="Migrate 1 VM").click()
+    expect(dialog).to_have_count(0)
+    assert cell.call(migrating) - before == {vm.id}

@@ -5433,6 +5433,7 @@ export interface PlannedSpec {
  * `made_as` for all others. `notes` say what else the write changes. `missing_s` is how much of
  * the guest's work a start from a copy would lose. `price` is that of a new VM on the cluster's
  * nodes, and null while no price list applies. `clouds` compares the same VM at each cloud.
+ * `copy_gib` is the size of the disks that a migration copies.
  */
 export interface PlannedVm {
   vm: string | null;
@@ -5450,6 +5451,7 @@ export interface PlannedVm {
   disk_move: PlannedDiskMove | null;
   price: MonthPriceView | null;
   clouds: CloudOffer[];
+  copy_gib: number | null;
 }
 
 /**

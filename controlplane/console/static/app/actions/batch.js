@@ -6,14 +6,15 @@ import { forbidden } from "../core/session.js";
 import { notifyFailure, notifyWarnings } from "../parts/notices.js";
 import { ask } from "../parts/overlay.js";
 
-/** @import { BatchActionInput, VmRow } from "../api" */
+/** @import { BatchActionInput, BatchItem, VmRow } from "../api" */
 
 const SIZE_MAX = 100;
 const NAMED_MAX = 5;
 const AT_CLOUDS = " At clouds, disks and addresses that were added to an instance stay.";
 
 /**
- * What can be done with many VMs. What stops guests has a text, and is asked about.
+ * What can be done with many VMs. What stops guests has a text, and is asked about; a migration
+ * has its own dialog.
  * @typedef {{id: BatchActionInput, label: string, danger?: boolean, text?: string}} Verb
  */
 
@@ -22,7 +23,7 @@ export const VERBS = [
   { id: "start", label: "Start" },
   { id: "shutdown", label: "Shut down", text: "The guests are asked to shut down." },
   { id: "reboot", label: "Reboot", text: "The guests are asked to reboot." },
-  { id: "migrate", label: "Migrate" },
+  { id: "migrate", label: "Migrate…" },
   {
     id: "stop",
     label: "Power off",
@@ -42,25 +43,42 @@ export function batchForbidden() {
 }
 
 /**
+ * Send an order in as many batches as it needs, and return the answer for each VM.
+ * @param {{action: BatchActionInput, destination?: string, dry_run?: boolean}} order
+ * @param {string[]} ids
+ * @param {string} key
+ * @param {AbortSignal} [signal]
+ */
+export async function sendBatches(order, ids, key, signal) {
+  /** @type {BatchItem[]} */
+  const items = [];
+  for (let start = 0; start < ids.length; start += SIZE_MAX) {
+    const part = { ...order, vms: ids.slice(start, start + SIZE_MAX) };
+    items.push(...(await send("POST", "/batches", part, { key: `${key}-${start}`, signal })).items);
+  }
+  return items;
+}
+
+/** Tell the user of the VMs that refused an order. @param {string} label @param {BatchItem[]} items */
+export function reportRefusals(label, items) {
+  const refused = items.flatMap(({ vm_name: name, problem }) =>
+    problem ? [{ message: `${name}: ${problem.detail || problem.title}` }] : [],
+  );
+  if (refused.length) notifyFailure(`${label} ${counted(items.length, "VM")}`, summary(refused));
+}
+
+/**
  * @param {Verb} verb
  * @param {VmRow[]} vms
  */
 export function runBatch(verb, vms) {
   const key = newKey();
+  const ids = vms.map((vm) => vm.id);
   const run = async () => {
-    /** @type {{message: string}[]} */
-    const refused = [];
-    for (let start = 0; start < vms.length; start += SIZE_MAX) {
-      const part = vms.slice(start, start + SIZE_MAX);
-      const order = { action: verb.id, vms: part.map((vm) => vm.id) };
-      const answer = await send("POST", "/batches", order, { key: `${key}-${start}` });
-      for (const { vm_name: name, problem, operation } of answer.items) {
-        if (verb.id === "start") notifyWarnings(name, operation?.notes);
-        if (problem) refused.push({ message: `${name}: ${problem.detail || problem.title}` });
-      }
-    }
-    if (refused.length)
-      notifyFailure(`${verb.label} ${counted(vms.length, "VM")}`, summary(refused));
+    const items = await sendBatches({ action: verb.id }, ids, key);
+    if (verb.id === "start")
+      for (const item of items) notifyWarnings(item.vm_name, item.operation?.notes);
+    reportRefusals(verb.label, items);
   };
   if (!verb.text) {
     return run().catch((error) =>

@@ -7,6 +7,7 @@ import { inWords } from "../core/advice.js";
 import { tenant } from "../core/api.js";
 import { counted, mib } from "../core/format.js";
 import { useKeys } from "../core/keys.js";
+import { loaded } from "../core/modules.js";
 import { choose, chosen } from "../core/prefs.js";
 import { consoleTab, go, place, setQuery, vmPath } from "../core/router.js";
 import { filter, labelTexts, searchWarning } from "../core/search.js";
@@ -18,7 +19,7 @@ import { Button } from "../parts/button.js";
 import { TENANT, tenantOf } from "../parts/events.js";
 import { withValue } from "../parts/fields.js";
 import { grid, ListTools, sorted } from "../parts/grid.js";
-import { openMenu } from "../parts/overlay.js";
+import { openDialog, openMenu } from "../parts/overlay.js";
 import { Ago, Empty, Facts, Loading, PageHead, ProblemBand } from "../parts/page.js";
 import { MEMORY, NAME, PHASE, VCPUS } from "../parts/vm_columns.js";
 import { CPU_USE, LAST_BACKUP, UPTIME, useColumnData } from "./vms/live_columns.js";
@@ -360,6 +361,12 @@ function Panel({ vm, close }) {
   );
 }
 
+/** @param {VmRow[]} vms */
+async function migrateMany(vms) {
+  const { MigrateManyDialog } = await loaded(() => import("../actions/migrate_many.js"));
+  openDialog((close) => h(MigrateManyDialog, { vms, close }));
+}
+
 /** @param {{picked: VmRow[], hidden: number, clear: () => void}} props */
 function SelectionBar({ picked, hidden, clear }) {
   const not = batchForbidden();
@@ -375,7 +382,7 @@ function SelectionBar({ picked, hidden, clear }) {
           key: verb.id,
           look: verb.danger ? "danger" : "plain",
           not,
-          onClick: () => runBatch(verb, picked),
+          onClick: () => (verb.id === "migrate" ? migrateMany(picked) : runBatch(verb, picked)),
         },
         verb.label,
       ),
