@@ -53,7 +53,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *replication.STEPS,
         *imports.STEPS,
         *notifications.STEPS,
-        *schedules.STEPS,
+        *schedules.steps(present),
         *policies.STEPS,
     )
 

@@ -13,6 +13,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from controlplane.cli.core.client import path_of
 from controlplane.cli.core.context import (
     ClientContext,
     ConfigFile,
@@ -27,11 +28,13 @@ from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.login_link import browser_step
 from controlplane.cli.core.terminal import Terminal
 from controlplane.features.traces.settings import TraceExport, TraceSettings, trace_export
+from sdk.views.account import NewApiKeyView
+from sdk.views.login import SessionTokens
 from shared.errors import ConfigInvalid
 from standalone.demo.builder import HISTORY_DAYS
 from standalone.demo.clock import DemoClock, SkippingLoop
 from standalone.demo.cluster import CELL, sample_setup
-from standalone.demo.topics.federation import with_member_cell
+from standalone.demo.topics.federation import ADMIN, with_member_cell
 from standalone.demo.topics.tenants import MEMBER
 from standalone.ports import in_use
 from standalone.simulated import Login, serve_cluster
@@ -84,7 +87,7 @@ def run(terminal: Terminal, environ: Mapping[str, str], port: int) -> None:
         def ready(login: Login) -> None:
             nonlocal is_ready
             is_ready = True
-            context = context_of(login)
+            context = _admin_context(context_of(login), terminal, password)
             selection = cleanup.enter_context(temporary_login(environ, context))
             with client_of(context, terminal) as client:
                 browser = browser_step(client)
@@ -108,6 +111,17 @@ def run(terminal: Terminal, environ: Mapping[str, str], port: int) -> None:
 
         with asyncio.Runner(loop_factory=partial(SkippingLoop, clock)) as runner:
             runner.run(serve())
+
+
+def _admin_context(first: ClientContext, terminal: Terminal, password: str) -> ClientContext:
+    """Return a login with an API key of the administrator: the first token counts in no member."""
+    with client_of(first, terminal) as client:
+        proof = {"user": ADMIN, "password": password}
+        session = client.post(path_of("sessions"), proof).decode(SessionTokens)
+    assert session.access_token is not None, "only browsers get a cookie instead"
+    with client_of(replace(first, token=session.access_token), terminal) as client:
+        key = client.post(path_of("api-keys"), {"name": "terminal"}).decode(NewApiKeyView)
+    return replace(first, token=key.token)
 
 
 @contextlib.contextmanager

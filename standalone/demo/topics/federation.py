@@ -22,7 +22,7 @@ from standalone.simulated import ClusterSetup, SimulatedCluster, serve_cluster
 from standalone.simulated_node import SimulatedNode
 
 HUB, MEMBER = "berlin", "rome"
-AUDITOR = "auditor"
+ADMIN, AUDITOR = "demo", "auditor"
 VMS = ("etl-rome-1", "etl-rome-2")
 
 
@@ -31,7 +31,7 @@ def with_member_cell(
 ) -> ClusterSetup:
     """Return a setup that starts the member once its own history is complete.
 
-    The member runs until ``stack`` is closed. ``password`` is for a user who sees all of it.
+    The member runs until ``stack`` is closed. ``password`` is for the users who see all of it.
     """
 
     async def populate(hub: SimulatedCluster) -> None:
@@ -86,3 +86,6 @@ async def _join(hub: Builder, member: Builder, password: str) -> None:
     await hub.request("PATCH", f"/tenants/{ANALYTICS}", {"cells": [MEMBER]})
     await hub.post("/users", name=AUDITOR, description="Reviews the restore", password=password)
     await hub.post(f"/users/{AUDITOR}/actions/grant", role="viewer", cell=MEMBER)
+    await hub.post("/users", name=ADMIN, description="Administers both cells", password=password)
+    await hub.post(f"/users/{ADMIN}/actions/grant", role="cluster-admin")
+    await hub.post(f"/users/{ADMIN}/actions/grant", role="cluster-admin", cell=MEMBER)

@@ -8,6 +8,7 @@ from typing import Any
 from msgspec import Struct
 
 from standalone.demo.builder import HISTORY_DAYS, Builder, Step
+from standalone.demo.topics.schedules import OFFICE_HOURS
 from standalone.demo.topics.tenants import ANALYTICS
 from standalone.simulated_node import SHARED_POOL
 
@@ -80,6 +81,8 @@ async def _create(vm: SampleVm, builder: Builder) -> None:
     if vm.group:
         spec["placement"] = {"anti_affinity": [{"group": vm.group}]}
     labels = {"env": vm.env, "role": vm.role}
+    if vm.name == "shop-staging":
+        labels |= OFFICE_HOURS
     await builder.post("/vms", vm.tenant, name=vm.name, flavor=vm.flavor, labels=labels, spec=spec)
 
 

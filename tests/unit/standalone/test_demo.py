@@ -68,6 +68,8 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
         assert get(demo, "cluster")["cell"] == "sample"
         check_health(demo)
         check_history(demo)
+        check_schedules(demo)
+        check_member_cell(demo)
         user, password = re.findall(r"log in as (\w+) with the password (\w+)", demo.output)[0]
         del demo.api.headers["Authorization"]
         login = demo.api.post("sessions", json={"user": user, "password": password}).json()
@@ -77,6 +79,22 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
 
     assert load_config(config_path(demo.environ)) == ConfigFile()
     assert [path.name for path in tmp_path.iterdir()] == [".config"]
+
+
+def check_schedules(demo: Demo) -> None:
+    events = get(demo, "events?object=shop-staging&last=100")["items"]
+    assert {"schedule office"} <= {event["by"] for event in events}
+    since = datetime.now(UTC) - timedelta(days=5)
+    starts = [event["at"] for event in events if event["kind"] == "vm.running"]
+    assert datetime.fromisoformat(max(starts)) > since
+    assert len(get(demo, "vms/wiki/snapshots")["items"]) >= 3
+
+
+def check_member_cell(demo: Demo) -> None:
+    deadline_s, headers = time.monotonic() + 60, {"X-Novacron-Cell": "rome"}
+    while (nodes := demo.api.get("nodes", headers=headers)).is_error:
+        assert time.monotonic() < deadline_s, nodes.text
+        time.sleep(0.1)
 
 
 def check_federation(demo: Demo) -> None:
