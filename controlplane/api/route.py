@@ -14,12 +14,19 @@ from operator import attrgetter
 from typing import Any, get_args, get_origin, get_type_hints
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.api.rate_limits import RateClass
+from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.public_urls import AskedName
+from controlplane.services.resources.dry_runs import assume_deleted, kind_named, run_until_effect
+from controlplane.services.resources.named_resources import get_item
+from controlplane.services.revisions import cluster_revision
+from controlplane.services.schemas.batches import BatchOrder
 from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.requests import (
+    CreationQuery,
     Document,
     DryRunQuery,
     ListView,
@@ -32,6 +39,8 @@ from controlplane.services.scope import AskedTenant, permission_of
 from controlplane.telemetry.exporter import Metrics
 
 BASE = "/api/v1"
+# Their use cases reach other systems through ports, which the general dry run does not stop.
+_WITH_OUTSIDE_EFFECTS = frozenset({"cell", "cloud", "import", "vault"})
 
 
 class Call(Struct, frozen=True):
@@ -72,7 +81,8 @@ class Route(Struct, frozen=True, kw_only=True):
     answer cannot be given again. ``or_permission`` is enough for some requests, as the handler
     decides. ``form``: the body is a form, as a standard of others has it. ``rate_class``: how its
     requests count against their sender's limit. ``all_cells``: it reads a whole federation, so the
-    handler decides about the tenant that the request names.
+    handler decides about the tenant that the request names. ``general_dry_run``: its dry run is
+    that of ``with_dry_run``.
     """
 
     method: str
@@ -100,6 +110,7 @@ class Route(Struct, frozen=True, kw_only=True):
     form: bool = False
     rate_class: RateClass = RateClass.USUAL
     all_cells: bool = False
+    general_dry_run: bool = False
 
     @property
     def changes(self) -> bool:
@@ -163,7 +174,57 @@ def _route(
         fields["rows"] = get_type_hints(rows)["return"]
     route = Route(method=method, path=f"{base}{path}", summary=summary, **(fields | special))
     assert route.view or route.text, f"{method} {path} answers no object: name its media type"
-    return route
+    return with_dry_run(route)
+
+
+def with_dry_run(route: Route) -> Route:
+    """Add ``dry_run`` to a route that creates anything, or changes or deletes a named resource."""
+    collection, *rest = route.path.removeprefix(f"{BASE}/").split("/")
+    kind = collection.removesuffix("s")
+    is_named = kind in RESOURCES.values() and kind not in _WITH_OUTSIDE_EFFECTS
+    is_general = route.query is NoQuery and route.changes
+    if route.method in ("PATCH", "DELETE") and is_named and len(rest) == 1 and is_general:
+        handler = _change_handler(route.handler, kind)
+        return replace(route, handler=handler, query=DryRunQuery, general_dry_run=True)
+    if route.method != "POST" or "actions" in rest or route.body is BatchOrder:
+        return route
+    if is_general:
+        handler = _creation_handler(route.handler, (rest or [collection])[-1])
+        route = replace(route, handler=handler, query=DryRunQuery, general_dry_run=True)
+        route = replace(route, plans=route.view is not OperationView)
+    if rest or not (is_named or kind == "vm") or route.query is not DryRunQuery:
+        return route
+    return replace(route, handler=_replacing_handler(route.handler, kind), query=CreationQuery)
+
+
+def _creation_handler(create: Handler, collection: str) -> Handler:
+    kind = re.sub("ies$", "y", collection).removesuffix("s").replace("-", "_")
+
+    async def plan(call: Call) -> PlanView:
+        revision = cluster_revision(call.context.state)
+        notes = await run_until_effect(call.context, lambda c: create(replace(call, context=c)))
+        return PlanView(kind=f"{kind}.create", vms=(), blocked=0, revision=revision, notes=notes)
+
+    return lambda call: plan(call) if call.query.dry_run else create(call)
+
+
+def _change_handler(change: Handler, kind: str) -> Handler:
+    """A dry run returns the object as it is, so that the route has one type of response."""
+
+    async def plan(call: Call) -> object:
+        context, (reference,) = call.context, call.path.values()
+        await run_until_effect(context, lambda c: change(replace(call, context=c)))
+        return await get_item(context, call.principal, kind_named(context, kind), reference)
+
+    return lambda call: plan(call) if call.query.dry_run else change(call)
+
+
+def _replacing_handler(create: Handler, kind: str) -> Handler:
+    def handle(call: Call) -> Awaitable[object]:
+        assume_deleted(call.context, call.principal, kind, call.query)
+        return create(call)
+
+    return handle
 
 
 get = partial(_route, "GET")

@@ -54,6 +54,14 @@ class RecordView:
         self._operations_written: dict[str, set[str]] = {}
         self._operations_written_on: dict[str, set[str]] = {}
 
+    @staticmethod
+    def without(state: ClusterState, kind: type[Record], record_id: str) -> RecordView:
+        """Return the records as if one of them had been deleted."""
+        view = RecordView(state)
+        view._changes[kind, record_id] = None
+        view._kinds.add(kind)
+        return view
+
     def find(self, kind: type[R], record_id: str) -> R | None:
         if (kind, record_id) in self._changes:
             changed: R | None = self._changes[kind, record_id]  # type: ignore[assignment]

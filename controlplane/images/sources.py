@@ -30,7 +30,7 @@ class ImageSources:
         self._fetch = fetch
         self._urls: dict[str, SourceUrl] = {}
 
-    def accept(self, image_id: str, url: str) -> str:
+    def accept(self, image_id: str, url: str, *, is_dry_run: bool = False) -> str:
         """Remember the source of an image, and return its URL without secrets.
 
         Raises SourceRefused.
@@ -39,7 +39,8 @@ class ImageSources:
             parse_source(f"https://{parse_reference(url).registry}", self._settings)
             return url
         source = parse_source(url, self._settings)
-        self._urls[image_id] = source
+        if not is_dry_run:
+            self._urls[image_id] = source
         if len(self._urls) > REMEMBERED_MAX:
             del self._urls[next(iter(self._urls))]
         return source.public_text

@@ -16,25 +16,33 @@ from controlplane.commands.transaction import Command, Transaction
 from controlplane.services.context import Context, Result
 from controlplane.state import ClusterState
 from shared.errors import NovacronError, UpgradeBlocked, UpgradeUnfinished
-from shared.model import SCHEMA_LEVEL
+from shared.model import SCHEMA_LEVEL, Record
 from shared.runtime.clock import Clock
 
 
 class DryRun:
     """Replaces ``context.execute``: decides a command and writes nothing.
 
-    Raises what the command raises. ``warnings`` are those of admission rules.
+    Raises what the command raises. ``warnings`` are those of admission rules. ``replaced`` is a
+    record that counts as deleted.
     """
 
     def __init__(self, state: ClusterState, clock: Clock, expected: Expected | None = None) -> None:
         self._state = state
         self._clock = clock
-        self._expected = expected
+        self.expected = expected
+        self.replaced: Record | None = None
         self.warnings: dict[str, None] = {}
 
     async def __call__(self, command: Command[Result]) -> Result:
+        return self.decide(command)
+
+    def decide(self, command: Command[Result]) -> Result:
         transaction = Transaction(self._state, _NoIds(), self._clock.now())
-        decided = Conditional(command=command, expected=self._expected).decide(transaction)
+        if (replaced := self.replaced) is not None:
+            for record in (replaced, *self._state.members_of(replaced.id)):
+                transaction.delete(type(record), record.id)
+        decided = Conditional(command=command, expected=self.expected).decide(transaction)
         self.warnings |= dict.fromkeys(transaction.warnings)
         return decided.result
 
@@ -51,7 +59,17 @@ async def dry_run(context: Context, command: Command[Result]) -> Result:
     execute = context.execute
     if not isinstance(execute, DryRun):
         execute = DryRun(context.state, context.clock)
-    return await execute(command)
+    return execute.decide(command)
+
+
+def is_dry_run(context: Context) -> bool:
+    return isinstance(context.execute, DryRun)
+
+
+def replaced_id(context: Context) -> str:
+    """Return the record that a check outside of a command must disregard; empty for none."""
+    replaced = context.execute.replaced if isinstance(context.execute, DryRun) else None
+    return "" if replaced is None else replaced.id
 
 
 def scratch_transaction(context: Context) -> Transaction:

@@ -158,7 +158,9 @@ class Kind:
         self, fields: Fields, view: Fields, pending: Sequence[Difference]
     ) -> Request | None:
         """Return a request whose dry run tests the change, if the API has one."""
-        return self.next_request(fields, view, pending) if "PATCH" in self.api.dry_runs else None
+        patch = self.api.patch if "PATCH" in self.api.dry_runs else None
+        patched = [change for change in pending if patch and patch.at(*change.path)]
+        return self.next_request(fields, view, patched) if patched else None
 
     def undo_request(self, fields: Fields, before: Fields, view: Fields) -> Request | None:
         """Return the request that takes back the first half of a change which has failed."""

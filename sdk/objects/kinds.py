@@ -253,6 +253,10 @@ class BackupTarget(Kind):
         return bool(view["url"])
 
 
+class ImportSource(Kind):
+    needs = ("backup-target",)
+
+
 class Pool(Kind):
     holds_data = True
 
@@ -419,6 +423,7 @@ _SPECIAL: dict[str, type[Kind]] = {
     "floating-ip": FloatingIp,
     "identity-provider": IdentityProvider,
     "image": Image,
+    "import-source": ImportSource,
     "load-balancer": LoadBalancer,
     "network": Network,
     "pool": Pool,

@@ -11,6 +11,7 @@ from typing import Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.policy import AdmissionRuleView, ViolationList
 
 
@@ -40,6 +41,15 @@ class AdmissionRulesResource(Resource):
         """
         return self._calls.send(
             "DELETE", f"/api/v1/admission-rules/{segment(admission_rule)}", **options
+        ).decode(AdmissionRuleView)
+
+    def plan_delete(self, admission_rule: str) -> AdmissionRuleView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/admission-rules/{admission_rule}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/admission-rules/{segment(admission_rule)}", {"dry_run": True}
         ).decode(AdmissionRuleView)
 
     def create(
@@ -73,6 +83,39 @@ class AdmissionRulesResource(Resource):
             },
             **options,
         ).decode(AdmissionRuleView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        expression: str,
+        message: str,
+        mode: Literal["audit", "warn", "deny"] | UnsetType = UNSET,
+        of_tenant: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        ``expression``, in CEL, must be true of every VM, or of those of the tenant
+        ``of_tenant``. ``message`` tells users what to do. ``mode``: whether a request that
+        makes a VM violate the rule only shows in the report, gets a warning, or is refused.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/admission-rules``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/admission-rules",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "expression": expression,
+                "message": message,
+                "mode": mode,
+                "of_tenant": of_tenant,
+            },
+        ).decode(PlanView)
 
     def check(
         self,
@@ -116,6 +159,25 @@ class AdmissionRulesResource(Resource):
             None,
             {"expression": expression, "message": message, "mode": mode},
             **options,
+        ).decode(AdmissionRuleView)
+
+    def plan_update(
+        self,
+        admission_rule: str,
+        *,
+        expression: str | UnsetType | None = UNSET,
+        message: str | UnsetType | None = UNSET,
+        mode: Literal["audit", "warn", "deny"] | UnsetType | None = UNSET,
+    ) -> AdmissionRuleView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``PATCH /api/v1/admission-rules/{admission_rule}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/admission-rules/{segment(admission_rule)}",
+            {"dry_run": True},
+            {"expression": expression, "message": message, "mode": mode},
         ).decode(AdmissionRuleView)
 
     def exempt(

@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
 from ..views.account import ApiKeyView, NewApiKeyView
+from ..views.plan import PlanView
 
 
 class ApiKeysResource(Resource):
@@ -61,6 +62,42 @@ class ApiKeysResource(Resource):
             },
             **options,
         ).decode(NewApiKeyView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        tenant: str | UnsetType | None = UNSET,
+        service_account: str | UnsetType | None = UNSET,
+        scopes: Sequence[str] | UnsetType | None = UNSET,
+        addresses: Sequence[str] | UnsetType = UNSET,
+        lifetime_s: int | UnsetType | None = UNSET,
+        plan_only: bool | UnsetType = UNSET,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A key of the caller's own account, or of a ``service_account``. It is valid in one
+        ``tenant``, by default the request's; the key of an account with a cluster-wide role is
+        valid in all tenants. ``scopes`` are the permissions that it is limited to,
+        ``addresses`` where it can be used from, and ``lifetime_s`` how long. Without them it
+        has no such limit. A ``plan_only`` key can write nothing but dry runs.
+
+        ``POST /api/v1/api-keys``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/api-keys",
+            {"dry_run": True},
+            {
+                "name": name,
+                "tenant": tenant,
+                "service_account": service_account,
+                "scopes": scopes,
+                "addresses": addresses,
+                "lifetime_s": lifetime_s,
+                "plan_only": plan_only,
+            },
+        ).decode(PlanView)
 
     def get(self, api_key: str) -> ApiKeyView:
         """Get one API key by id or name.

@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
 from ..views.backup import BackupTargetView
+from ..views.plan import PlanView
 
 
 class BackupTargetsResource(Resource):
@@ -41,6 +42,15 @@ class BackupTargetsResource(Resource):
             "DELETE", f"/api/v1/backup-targets/{segment(backup_target)}", **options
         ).decode(BackupTargetView)
 
+    def plan_delete(self, backup_target: str) -> BackupTargetView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/backup-targets/{backup_target}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/backup-targets/{segment(backup_target)}", {"dry_run": True}
+        ).decode(BackupTargetView)
+
     def create(
         self,
         *,
@@ -63,6 +73,30 @@ class BackupTargetsResource(Resource):
             {"name": name, "vault": vault, "url": url},
             **options,
         ).decode(BackupTargetView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        vault: str | UnsetType | None = UNSET,
+        url: str,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        An empty location for backups: a directory on the vault, or an ``ssh://`` URL of a host
+        with borg.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/backup-targets``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/backup-targets",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "vault": vault, "url": url},
+        ).decode(PlanView)
 
     def adopt(
         self,

@@ -11,6 +11,7 @@ from typing import Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.policy import EventRuleView
 
 
@@ -42,6 +43,15 @@ class EventRulesResource(Resource):
             "DELETE", f"/api/v1/event-rules/{segment(event_rule)}", **options
         ).decode(EventRuleView)
 
+    def plan_delete(self, event_rule: str) -> EventRuleView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/event-rules/{event_rule}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/event-rules/{segment(event_rule)}", {"dry_run": True}
+        ).decode(EventRuleView)
+
     def create(
         self,
         *,
@@ -68,6 +78,33 @@ class EventRulesResource(Resource):
             **options,
         ).decode(EventRuleView)
 
+    def plan_create(
+        self,
+        *,
+        name: str,
+        on: Sequence[str],
+        condition: str | UnsetType = UNSET,
+        action: Literal["cordon", "drain", "snapshot", "backup"],
+        target: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        For each event of the kinds ``on`` for which ``condition``, in CEL, is true, the rule
+        takes ``action`` on the event's node or VM. Until it is enabled, it only logs that.
+        ``target`` is the backup target; by default that of the VM's plan, or the only one.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/event-rules``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/event-rules",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "on": on, "condition": condition, "action": action, "target": target},
+        ).decode(PlanView)
+
     def update(
         self,
         event_rule: str,
@@ -86,6 +123,24 @@ class EventRulesResource(Resource):
             None,
             {"on": on, "condition": condition},
             **options,
+        ).decode(EventRuleView)
+
+    def plan_update(
+        self,
+        event_rule: str,
+        *,
+        on: Sequence[str] | UnsetType | None = UNSET,
+        condition: str | UnsetType | None = UNSET,
+    ) -> EventRuleView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``PATCH /api/v1/event-rules/{event_rule}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/event-rules/{segment(event_rule)}",
+            {"dry_run": True},
+            {"on": on, "condition": condition},
         ).decode(EventRuleView)
 
     def enable(self, event_rule: str, **options: Unpack[WriteOptions]) -> EventRuleView:

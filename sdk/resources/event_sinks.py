@@ -12,6 +12,7 @@ from typing import Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.webhook import EventSinkView
 
 
@@ -41,6 +42,15 @@ class EventSinksResource(Resource):
         """
         return self._calls.send(
             "DELETE", f"/api/v1/event-sinks/{segment(event_sink)}", **options
+        ).decode(EventSinkView)
+
+    def plan_delete(self, event_sink: str) -> EventSinkView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/event-sinks/{event_sink}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/event-sinks/{segment(event_sink)}", {"dry_run": True}
         ).decode(EventSinkView)
 
     def create(
@@ -90,6 +100,55 @@ class EventSinksResource(Resource):
             },
             **options,
         ).decode(EventSinkView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        url: str,
+        kinds: Sequence[str] | UnsetType = UNSET,
+        objects: Sequence[str] | UnsetType = UNSET,
+        tenants: Sequence[str] | UnsetType = UNSET,
+        only: Literal["audit", "events"] | UnsetType | None = UNSET,
+        user: str | UnsetType | None = UNSET,
+        password: str | UnsetType | None = UNSET,
+        stream: str | UnsetType | None = UNSET,
+        max_bytes: int | UnsetType | None = UNSET,
+        max_days: int | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        Receives the cluster's history from now on. ``url`` is ``syslog://HOST:PORT`` or
+        ``nats://HOST:PORT``, both with TLS; ``syslog+tcp`` and ``nats+tcp`` are unencrypted,
+        for loopback only. A log server gets events and audit records, or ``only`` one of them;
+        NATS gets events. ``kinds`` and ``objects`` filter as in ``GET /events``, and
+        ``tenants`` are names or ids. The other fields are for NATS. The ``stream`` is by
+        default ``novacron-CLUSTER-NAME``. If it is missing, it is created with the limits
+        ``max_bytes`` (1 GiB) and ``max_days`` (7).
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/event-sinks``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/event-sinks",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "url": url,
+                "kinds": kinds,
+                "objects": objects,
+                "tenants": tenants,
+                "only": only,
+                "user": user,
+                "password": password,
+                "stream": stream,
+                "max_bytes": max_bytes,
+                "max_days": max_days,
+            },
+        ).decode(PlanView)
 
     def test(self, event_sink: str, **options: Unpack[WriteOptions]) -> EventSinkView:
         """Test a syslog server or a NATS stream; on success, pending messages are sent.

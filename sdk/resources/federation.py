@@ -31,6 +31,7 @@ from ..views.cell import (
     StrandedVms,
     TenantMap,
 )
+from ..views.plan import PlanView
 
 
 class FederationResource(Resource):
@@ -56,6 +57,27 @@ class FederationResource(Resource):
             {"at_most": at_most, "same": same, "endpoints": endpoints},
             **options,
         ).decode(CellTokenView)
+
+    def plan_create_join_token(
+        self,
+        *,
+        at_most: Literal["viewer", "operator", "cluster-admin"] | UnsetType = UNSET,
+        same: Sequence[str] | UnsetType = UNSET,
+        endpoints: Sequence[str] | UnsetType | None = UNSET,
+    ) -> PlanView:
+        """Return what ``create_join_token`` would do, and change nothing.
+
+        ``same`` names the tenants that are the same as the hub's of that name. ``endpoints``
+        are the URLs at which the hub reaches this cluster; by default its replicas'.
+
+        ``POST /api/v1/federation/join-tokens``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/federation/join-tokens",
+            {"dry_run": True},
+            {"at_most": at_most, "same": same, "endpoints": endpoints},
+        ).decode(PlanView)
 
     def get_membership(self) -> MembershipView:
         """Get this cluster's membership of a federation.

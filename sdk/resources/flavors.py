@@ -10,6 +10,7 @@ from typing import Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.resource import FlavorView
 
 
@@ -38,6 +39,15 @@ class FlavorsResource(Resource):
         return self._calls.send("DELETE", f"/api/v1/flavors/{segment(flavor)}", **options).decode(
             FlavorView
         )
+
+    def plan_delete(self, flavor: str) -> FlavorView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/flavors/{flavor}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/flavors/{segment(flavor)}", {"dry_run": True}
+        ).decode(FlavorView)
 
     def create(
         self,
@@ -68,3 +78,34 @@ class FlavorsResource(Resource):
             },
             **options,
         ).decode(FlavorView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        vcpus: int,
+        memory_mib: int,
+        root_gib: int | UnsetType | None = UNSET,
+        description: str | UnsetType = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A VM size to create; ``root_gib`` is the size of a VM's first disk.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/flavors``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/flavors",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "vcpus": vcpus,
+                "memory_mib": memory_mib,
+                "root_gib": root_gib,
+                "description": description,
+            },
+        ).decode(PlanView)

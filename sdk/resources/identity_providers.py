@@ -11,6 +11,7 @@ from typing import Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import FORM, Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.provider import IdentityProviderView, ProviderTestView
 
 
@@ -42,6 +43,15 @@ class IdentityProvidersResource(Resource):
         """
         return self._calls.send(
             "DELETE", f"/api/v1/identity-providers/{segment(identity_provider)}", **options
+        ).decode(IdentityProviderView)
+
+    def plan_delete(self, identity_provider: str) -> IdentityProviderView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/identity-providers/{identity_provider}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/identity-providers/{segment(identity_provider)}", {"dry_run": True}
         ).decode(IdentityProviderView)
 
     def create(
@@ -92,6 +102,55 @@ class IdentityProvidersResource(Resource):
             **options,
         ).decode(IdentityProviderView)
 
+    def plan_create(
+        self,
+        *,
+        description: str | UnsetType | None = UNSET,
+        client_secret: str | UnsetType | None = UNSET,
+        ca: str | UnsetType | None = UNSET,
+        keys: str | UnsetType | None = UNSET,
+        groups_claim: str | UnsetType | None = UNSET,
+        scopes: Sequence[str] | UnsetType | None = UNSET,
+        ldap: Sequence[str] | UnsetType | None = UNSET,
+        base: str | UnsetType | None = UNSET,
+        person: str | UnsetType | None = UNSET,
+        name: str,
+        issuer: str | UnsetType | None = UNSET,
+        client_id: str | UnsetType | None = UNSET,
+        subject_claim: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        An OpenID Connect ``issuer``, or a directory (``ldap``). Without a ``client_id`` an
+        issuer serves service accounts only. ``subject_claim`` identifies a user permanently; by
+        default it is ``sub``.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/identity-providers``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/identity-providers",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "description": description,
+                "client_secret": client_secret,
+                "ca": ca,
+                "keys": keys,
+                "groups_claim": groups_claim,
+                "scopes": scopes,
+                "ldap": ldap,
+                "base": base,
+                "person": person,
+                "name": name,
+                "issuer": issuer,
+                "client_id": client_id,
+                "subject_claim": subject_claim,
+            },
+        ).decode(PlanView)
+
     def update(
         self,
         identity_provider: str,
@@ -136,6 +195,50 @@ class IdentityProvidersResource(Resource):
                 "same_subjects": same_subjects,
             },
             **options,
+        ).decode(IdentityProviderView)
+
+    def plan_update(
+        self,
+        identity_provider: str,
+        *,
+        description: str | UnsetType | None = UNSET,
+        client_secret: str | UnsetType | None = UNSET,
+        ca: str | UnsetType | None = UNSET,
+        keys: str | UnsetType | None = UNSET,
+        groups_claim: str | UnsetType | None = UNSET,
+        scopes: Sequence[str] | UnsetType | None = UNSET,
+        ldap: Sequence[str] | UnsetType | None = UNSET,
+        base: str | UnsetType | None = UNSET,
+        person: str | UnsetType | None = UNSET,
+        issuer: str | UnsetType | None = UNSET,
+        same_subjects: bool | UnsetType = UNSET,
+    ) -> IdentityProviderView:
+        """Return what ``update`` would do, and change nothing.
+
+        Changes to a provider; the settings are the same as for a new one, and an empty string
+        removes ``ca`` or ``keys``. Accounts, rules and trusts move with it to a new ``issuer``.
+        That needs the ``client_secret`` again, and ``same_subjects``: the confirmation that the
+        new issuer is the same provider, and keeps every user's subject.
+
+        ``PATCH /api/v1/identity-providers/{identity_provider}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/identity-providers/{segment(identity_provider)}",
+            {"dry_run": True},
+            {
+                "description": description,
+                "client_secret": client_secret,
+                "ca": ca,
+                "keys": keys,
+                "groups_claim": groups_claim,
+                "scopes": scopes,
+                "ldap": ldap,
+                "base": base,
+                "person": person,
+                "issuer": issuer,
+                "same_subjects": same_subjects,
+            },
         ).decode(IdentityProviderView)
 
     def test(self, identity_provider: str, **options: Unpack[WriteOptions]) -> ProviderTestView:

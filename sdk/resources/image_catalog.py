@@ -10,6 +10,7 @@ from typing import Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.resource import ImageCatalogView
 
 
@@ -57,6 +58,41 @@ class ImageCatalogResource(Resource):
             },
             **options,
         ).decode(ImageCatalogView)
+
+    def plan_add_entry(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        url: str,
+        checksum_url: str,
+        login: str | UnsetType = UNSET,
+        cpu_level: str | UnsetType = UNSET,
+        internal: bool | UnsetType = UNSET,
+    ) -> PlanView:
+        """Return what ``add_entry`` would do, and change nothing.
+
+        An image that can be imported by name. ``url`` always leads to its latest build.
+        ``login`` is the user who gets a VM's SSH keys, and ``cpu_level`` the lowest CPU level
+        that the image boots on. ``internal``: the servers of both URLs may use http and private
+        addresses.
+
+        ``POST /api/v1/image-catalog/entries``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/image-catalog/entries",
+            {"dry_run": True},
+            {
+                "name": name,
+                "description": description,
+                "url": url,
+                "checksum_url": checksum_url,
+                "login": login,
+                "cpu_level": cpu_level,
+                "internal": internal,
+            },
+        ).decode(PlanView)
 
     def delete_entry(self, entry: str, **options: Unpack[WriteOptions]) -> ImageCatalogView:
         """Remove a custom entry.

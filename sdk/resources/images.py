@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..views.operation import OperationView
+from ..views.plan import PlanView
 from ..views.resource import ImageView
 
 
@@ -42,6 +43,15 @@ class ImagesResource(Resource):
             ImageView
         )
 
+    def plan_delete(self, image: str) -> ImageView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/images/{image}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/images/{segment(image)}", {"dry_run": True}
+        ).decode(ImageView)
+
     def create(
         self,
         *,
@@ -67,6 +77,30 @@ class ImagesResource(Resource):
             **options,
         )
 
+    def plan_create(
+        self,
+        *,
+        name: str,
+        source: inputs.ImageSource | UnsetType | None = UNSET,
+        catalog: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        An image to create; without ``source`` or ``catalog`` it waits for an upload of its
+        content. ``catalog`` is the name of an entry of the image catalog.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/images``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/images",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "source": source, "catalog": catalog},
+        ).decode(PlanView)
+
     def update(
         self, image: str, *, protected: bool | UnsetType = UNSET, **options: Unpack[WriteOptions]
     ) -> ImageView:
@@ -78,6 +112,17 @@ class ImagesResource(Resource):
         """
         return self._calls.send(
             "PATCH", f"/api/v1/images/{segment(image)}", None, {"protected": protected}, **options
+        ).decode(ImageView)
+
+    def plan_update(self, image: str, *, protected: bool | UnsetType = UNSET) -> ImageView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``protected``: the image cannot be deleted.
+
+        ``PATCH /api/v1/images/{image}``
+        """
+        return self._calls.send(
+            "PATCH", f"/api/v1/images/{segment(image)}", {"dry_run": True}, {"protected": protected}
         ).decode(ImageView)
 
     def upload(

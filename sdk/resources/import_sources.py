@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from ..calls import Resource, WriteOptions, segment
 from ..transport import Page
 from ..views.imports import HostKeyView, ImportPlanView, ImportSourceView
+from ..views.plan import PlanView
 
 
 class ImportSourcesResource(Resource):
@@ -41,6 +42,19 @@ class ImportSourcesResource(Resource):
         """
         return self._calls.send(
             "DELETE", f"/api/v1/import-sources/{segment(import_source)}", None, None, 60, **options
+        ).decode(ImportSourceView)
+
+    def plan_delete(self, import_source: str) -> ImportSourceView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/import-sources/{import_source}``
+        """
+        return self._calls.send(
+            "DELETE",
+            f"/api/v1/import-sources/{segment(import_source)}",
+            {"dry_run": True},
+            None,
+            60,
         ).decode(ImportSourceView)
 
     def create(
@@ -79,6 +93,44 @@ class ImportSourcesResource(Resource):
             60,
             **options,
         ).decode(ImportSourceView)
+
+    def plan_create(
+        self,
+        *,
+        url: str,
+        target: str | UnsetType | None = UNSET,
+        name: str,
+        host_key: str,
+        password: str | UnsetType | None = UNSET,
+        networks: Mapping[str, str | None] | UnsetType = UNSET,
+        pool: str | UnsetType = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        ``host_key`` is the expected SSH host key, or certificate; ``actions/probe`` reads it.
+        ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for
+        disks. vSphere needs the ``password`` of the URL's user, which is stored encrypted.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/import-sources``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/import-sources",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "url": url,
+                "target": target,
+                "name": name,
+                "host_key": host_key,
+                "password": password,
+                "networks": networks,
+                "pool": pool,
+            },
+            60,
+        ).decode(PlanView)
 
     def probe(
         self, *, url: str, target: str | UnsetType | None = UNSET, **options: Unpack[WriteOptions]
@@ -122,6 +174,29 @@ class ImportSourcesResource(Resource):
             {"host_key": host_key, "password": password, "networks": networks, "pool": pool},
             60,
             **options,
+        ).decode(ImportSourceView)
+
+    def plan_update(
+        self,
+        import_source: str,
+        *,
+        host_key: str | UnsetType | None = UNSET,
+        password: str | UnsetType | None = UNSET,
+        networks: Mapping[str, str | None] | UnsetType = UNSET,
+        pool: str | UnsetType | None = UNSET,
+    ) -> ImportSourceView:
+        """Return what ``update`` would do, and change nothing.
+
+        Changes to an import source. In ``networks``, null removes a mapping.
+
+        ``PATCH /api/v1/import-sources/{import_source}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/import-sources/{segment(import_source)}",
+            {"dry_run": True},
+            {"host_key": host_key, "password": password, "networks": networks, "pool": pool},
+            60,
         ).decode(ImportSourceView)
 
     def list_vms(

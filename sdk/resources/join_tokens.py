@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
 from ..views.node import JoinTokenView, NewJoinTokenView
+from ..views.plan import PlanView
 
 
 class JoinTokensResource(Resource):
@@ -44,6 +45,34 @@ class JoinTokensResource(Resource):
             },
             **options,
         ).decode(NewJoinTokenView)
+
+    def plan_create(
+        self,
+        *,
+        nodes: Sequence[str] | UnsetType = UNSET,
+        vault: str | UnsetType | None = UNSET,
+        needs_approval: bool | UnsetType = UNSET,
+        lifetime_s: float | UnsetType = UNSET,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A token with which one machine can join. ``nodes``: the names or patterns of nodes that
+        may use it; by default any node. ``vault``: the token is for the vault of this name
+        instead.
+
+        ``POST /api/v1/join-tokens``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/join-tokens",
+            {"dry_run": True},
+            {
+                "nodes": nodes,
+                "vault": vault,
+                "needs_approval": needs_approval,
+                "lifetime_s": lifetime_s,
+            },
+        ).decode(PlanView)
 
     def list(self, *, limit: int | None = None) -> tuple[JoinTokenView, ...]:
         """List join tokens.

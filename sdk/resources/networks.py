@@ -11,6 +11,7 @@ from typing import Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.resource import NetworkView
 
 
@@ -39,6 +40,15 @@ class NetworksResource(Resource):
         return self._calls.send("DELETE", f"/api/v1/networks/{segment(network)}", **options).decode(
             NetworkView
         )
+
+    def plan_delete(self, network: str) -> NetworkView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/networks/{network}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/networks/{segment(network)}", {"dry_run": True}
+        ).decode(NetworkView)
 
     def create(
         self,
@@ -103,6 +113,67 @@ class NetworksResource(Resource):
             **options,
         ).decode(NetworkView)
 
+    def plan_create(
+        self,
+        *,
+        name: str,
+        bridge: str | UnsetType | None = UNSET,
+        vlan: int | UnsetType | None = UNSET,
+        nat: bool | UnsetType = UNSET,
+        subnet: str | UnsetType | None = UNSET,
+        gateway: str | UnsetType | None = UNSET,
+        dns: Sequence[str] | UnsetType = UNSET,
+        first: str | UnsetType | None = UNSET,
+        last: str | UnsetType | None = UNSET,
+        guarded: bool | UnsetType = UNSET,
+        dhcp6: bool | UnsetType = UNSET,
+        overlay: bool | UnsetType = UNSET,
+        mtu: int | UnsetType | None = UNSET,
+        uplink: str | UnsetType | None = UNSET,
+        router: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A network to create. ``bridge``: an existing bridge, on every node that has one of this
+        name; by default each node's configuration names the bridge. ``nat``: each node creates
+        its own bridge, and translates addresses to the outside. With ``subnet``, NovaCron
+        assigns addresses from ``first`` to ``last``, by default all but the gateway. Without
+        it, guests get addresses by DHCP, and with ``dhcp6`` also by DHCPv6. ``guarded``: guests
+        cannot spoof addresses. ``overlay``: a private network of the tenant across all nodes
+        with OVN. It takes only ``subnet`` (IPv4; by default a free one), ``dns``, ``guarded``
+        and ``mtu`` (by default the largest that fits through the tunnels of all nodes), and a
+        ``router``. ``uplink``: an outside network, to which only routers attach, behind the
+        nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and
+        takes ``vlan`` and ``gateway`` (by default the subnet's first address).
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/networks``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/networks",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "bridge": bridge,
+                "vlan": vlan,
+                "nat": nat,
+                "subnet": subnet,
+                "gateway": gateway,
+                "dns": dns,
+                "first": first,
+                "last": last,
+                "guarded": guarded,
+                "dhcp6": dhcp6,
+                "overlay": overlay,
+                "mtu": mtu,
+                "uplink": uplink,
+                "router": router,
+            },
+        ).decode(PlanView)
+
     def update(
         self,
         network: str,
@@ -124,4 +195,15 @@ class NetworksResource(Resource):
             None,
             {"router": router, "closed": closed},
             **options,
+        ).decode(NetworkView)
+
+    def plan_update(self, network: str, *, router: str | None) -> NetworkView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``router``: the router of an overlay network; null detaches it.
+
+        ``PATCH /api/v1/networks/{network}``
+        """
+        return self._calls.send(
+            "PATCH", f"/api/v1/networks/{segment(network)}", {"dry_run": True}, {"router": router}
         ).decode(NetworkView)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Unpack
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.resource import PlacementRuleAnswers, PlacementRuleView
 
 
@@ -39,6 +40,15 @@ class PlacementRulesResource(Resource):
             "DELETE", f"/api/v1/placement-rules/{segment(placement_rule)}", **options
         ).decode(PlacementRuleView)
 
+    def plan_delete(self, placement_rule: str) -> PlacementRuleView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/placement-rules/{placement_rule}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/placement-rules/{segment(placement_rule)}", {"dry_run": True}
+        ).decode(PlacementRuleView)
+
     def create(
         self, *, name: str, expression: str, message: str, **options: Unpack[WriteOptions]
     ) -> PlacementRuleView:
@@ -56,6 +66,25 @@ class PlacementRulesResource(Resource):
             {"name": name, "expression": expression, "message": message},
             **options,
         ).decode(PlacementRuleView)
+
+    def plan_create(
+        self, *, name: str, expression: str, message: str, replaces: str | None = None
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A rule to add: a node can host a VM only if ``expression``, in CEL, is true for the
+        pair. ``message`` tells users why a node was refused.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/placement-rules``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/placement-rules",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "expression": expression, "message": message},
+        ).decode(PlanView)
 
     def check(
         self, *, expression: str, vm: str, **options: Unpack[WriteOptions]

@@ -75,6 +75,7 @@ class PoolsResource(Resource):
         node_labels: Mapping[str, str] | UnsetType = UNSET,
         overcommit: float | UnsetType = UNSET,
         keep_free_percent: float | UnsetType = UNSET,
+        replaces: str | None = None,
     ) -> PoolPlan:
         """Return what ``create`` would do, and change nothing.
 
@@ -83,12 +84,14 @@ class PoolsResource(Resource):
         they always do in Ceph. Disk sizes may add up to ``overcommit`` times the pool's size,
         and new disks must leave ``keep_free_percent`` of it free.
 
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
         ``POST /api/v1/pools``
         """
         return self._calls.send(
             "POST",
             "/api/v1/pools",
-            {"dry_run": True},
+            {"replaces": replaces, "dry_run": True},
             {
                 "name": name,
                 "directory": directory,
@@ -186,6 +189,15 @@ class PoolsResource(Resource):
         return self._calls.send("DELETE", f"/api/v1/pools/{segment(pool)}", **options).decode(
             PoolView
         )
+
+    def plan_delete(self, pool: str) -> PoolView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/pools/{pool}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/pools/{segment(pool)}", {"dry_run": True}
+        ).decode(PoolView)
 
     def get_contents(self, pool: str) -> PoolContents:
         """List a storage pool's largest consumers and its orphaned files.

@@ -42,6 +42,15 @@ class SchedulesResource(Resource):
             "DELETE", f"/api/v1/schedules/{segment(schedule)}", **options
         ).decode(ScheduleView)
 
+    def plan_delete(self, schedule: str) -> ScheduleView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/schedules/{schedule}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/schedules/{segment(schedule)}", {"dry_run": True}
+        ).decode(ScheduleView)
+
     def create(
         self,
         *,
@@ -115,6 +124,7 @@ class SchedulesResource(Resource):
         name: str,
         snapshot: bool | UnsetType = UNSET,
         vm_group: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
     ) -> SchedulePlan:
         """Return what ``create`` would do, and change nothing.
 
@@ -122,12 +132,14 @@ class SchedulesResource(Resource):
         their snapshots instead. With ``vm_group`` it keeps at least ``peak_min`` members during
         a peak.
 
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
         ``POST /api/v1/schedules``
         """
         return self._calls.send(
             "POST",
             "/api/v1/schedules",
-            {"dry_run": True},
+            {"replaces": replaces, "dry_run": True},
             {
                 "labels": labels,
                 "start": start,

@@ -11,6 +11,7 @@ from typing import Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.security_group import FirewallPlan, SecurityGroupView
 
 
@@ -42,6 +43,15 @@ class SecurityGroupsResource(Resource):
             "DELETE", f"/api/v1/security-groups/{segment(security_group)}", **options
         ).decode(SecurityGroupView)
 
+    def plan_delete(self, security_group: str) -> SecurityGroupView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/security-groups/{security_group}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/security-groups/{segment(security_group)}", {"dry_run": True}
+        ).decode(SecurityGroupView)
+
     def create(
         self,
         *,
@@ -65,6 +75,31 @@ class SecurityGroupsResource(Resource):
             {"name": name, "description": description, "allow": allow, "allow_out": allow_out},
             **options,
         ).decode(SecurityGroupView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        allow: Sequence[str] | UnsetType = UNSET,
+        allow_out: Sequence[str] | UnsetType = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        ``allow`` are the inbound rules, and ``allow_out`` the outbound ones; replies always
+        pass.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/security-groups``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/security-groups",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "description": description, "allow": allow, "allow_out": allow_out},
+        ).decode(PlanView)
 
     def update(
         self,

@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
 from ..views.account import ServiceAccountView
+from ..views.plan import PlanView
 
 
 class ServiceAccountsResource(Resource):
@@ -42,6 +43,15 @@ class ServiceAccountsResource(Resource):
             "DELETE", f"/api/v1/service-accounts/{segment(service_account)}", **options
         ).decode(ServiceAccountView)
 
+    def plan_delete(self, service_account: str) -> ServiceAccountView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/service-accounts/{service_account}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/service-accounts/{segment(service_account)}", {"dry_run": True}
+        ).decode(ServiceAccountView)
+
     def create(
         self, *, name: str, description: str | UnsetType = UNSET, **options: Unpack[WriteOptions]
     ) -> ServiceAccountView:
@@ -56,6 +66,22 @@ class ServiceAccountsResource(Resource):
             {"name": name, "description": description},
             **options,
         ).decode(ServiceAccountView)
+
+    def plan_create(
+        self, *, name: str, description: str | UnsetType = UNSET, replaces: str | None = None
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/service-accounts``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/service-accounts",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "description": description},
+        ).decode(PlanView)
 
     def update(
         self,
@@ -78,6 +104,27 @@ class ServiceAccountsResource(Resource):
             None,
             {"description": description, "disabled": disabled},
             **options,
+        ).decode(ServiceAccountView)
+
+    def plan_update(
+        self,
+        service_account: str,
+        *,
+        description: str | UnsetType | None = UNSET,
+        disabled: bool | UnsetType | None = UNSET,
+    ) -> ServiceAccountView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``disabled``: the account's sessions end, and its API keys and trusts are suspended
+        until it is enabled again.
+
+        ``PATCH /api/v1/service-accounts/{service_account}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/service-accounts/{segment(service_account)}",
+            {"dry_run": True},
+            {"description": description, "disabled": disabled},
         ).decode(ServiceAccountView)
 
     def grant(

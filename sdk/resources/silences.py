@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
 from ..views.alert import SilenceView
+from ..views.plan import PlanView
 
 
 class SilencesResource(Resource):
@@ -40,6 +41,15 @@ class SilencesResource(Resource):
             SilenceView
         )
 
+    def plan_delete(self, silence: str) -> SilenceView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/silences/{silence}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/silences/{segment(silence)}", {"dry_run": True}
+        ).decode(SilenceView)
+
     def create(
         self,
         *,
@@ -63,3 +73,28 @@ class SilencesResource(Resource):
             {"match": match, "lifetime_s": lifetime_s, "name": name, "comment": comment},
             **options,
         ).decode(SilenceView)
+
+    def plan_create(
+        self,
+        *,
+        match: Mapping[str, str],
+        lifetime_s: int,
+        name: str | UnsetType | None = UNSET,
+        comment: str | UnsetType = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        Alerts that ``match`` are not sent for ``lifetime_s`` from now on. A silence without a
+        name is named after what it matches.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/silences``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/silences",
+            {"replaces": replaces, "dry_run": True},
+            {"match": match, "lifetime_s": lifetime_s, "name": name, "comment": comment},
+        ).decode(PlanView)

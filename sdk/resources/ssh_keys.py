@@ -8,6 +8,7 @@ from __future__ import annotations
 from typing import Unpack
 
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.resource import SshKeyView
 
 
@@ -37,6 +38,15 @@ class SshKeysResource(Resource):
             SshKeyView
         )
 
+    def plan_delete(self, ssh_key: str) -> SshKeyView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/ssh-keys/{ssh_key}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/ssh-keys/{segment(ssh_key)}", {"dry_run": True}
+        ).decode(SshKeyView)
+
     def create(self, *, name: str, public_key: str, **options: Unpack[WriteOptions]) -> SshKeyView:
         """Add a public key that new VMs can refer to by name.
 
@@ -47,3 +57,19 @@ class SshKeysResource(Resource):
         return self._calls.send(
             "POST", "/api/v1/ssh-keys", None, {"name": name, "public_key": public_key}, **options
         ).decode(SshKeyView)
+
+    def plan_create(self, *, name: str, public_key: str, replaces: str | None = None) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        ``public_key``: a line as in ``authorized_keys``: type, key, and optionally a comment.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/ssh-keys``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/ssh-keys",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "public_key": public_key},
+        ).decode(PlanView)

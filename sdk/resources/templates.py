@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 
 from .. import inputs
 from ..calls import Resource, WriteOptions, segment
+from ..views.plan import PlanView
 from ..views.resource import TemplateView
 
 
@@ -41,6 +42,15 @@ class TemplatesResource(Resource):
         """
         return self._calls.send(
             "DELETE", f"/api/v1/templates/{segment(template)}", **options
+        ).decode(TemplateView)
+
+    def plan_delete(self, template: str) -> TemplateView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/templates/{template}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/templates/{segment(template)}", {"dry_run": True}
         ).decode(TemplateView)
 
     def create(
@@ -74,3 +84,36 @@ class TemplatesResource(Resource):
             },
             **options,
         ).decode(TemplateView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        labels: Mapping[str, str] | UnsetType = UNSET,
+        flavor: str | UnsetType | None = UNSET,
+        spec: inputs.SpecParts | UnsetType = UNSET,
+        os: Literal["windows"] | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        Defaults for new VMs: any part of a VM's description except cloud-init data.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/templates``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/templates",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "description": description,
+                "labels": labels,
+                "flavor": flavor,
+                "spec": spec,
+                "os": os,
+            },
+        ).decode(PlanView)

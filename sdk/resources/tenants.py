@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import Resource, WriteOptions, segment
 from ..views.account import TenantMemberView, TenantView
+from ..views.plan import PlanView
 
 
 class TenantsResource(Resource):
@@ -40,6 +41,15 @@ class TenantsResource(Resource):
         return self._calls.send("DELETE", f"/api/v1/tenants/{segment(tenant)}", **options).decode(
             TenantView
         )
+
+    def plan_delete(self, tenant: str) -> TenantView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/tenants/{tenant}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/tenants/{segment(tenant)}", {"dry_run": True}
+        ).decode(TenantView)
 
     def create(
         self,
@@ -71,6 +81,38 @@ class TenantsResource(Resource):
             },
             **options,
         ).decode(TenantView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        quota: inputs.Quota | UnsetType = UNSET,
+        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load"]
+        | UnsetType
+        | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A tenant to create; without a ``quota`` it has no limits. ``placement_policy`` applies
+        to its VMs without one of their own, instead of the cluster's.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/tenants``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/tenants",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "description": description,
+                "quota": quota,
+                "placement_policy": placement_policy,
+            },
+        ).decode(PlanView)
 
     def update(
         self,
@@ -107,6 +149,41 @@ class TenantsResource(Resource):
                 "cells": cells,
             },
             **options,
+        ).decode(TenantView)
+
+    def plan_update(
+        self,
+        tenant: str,
+        *,
+        description: str | UnsetType | None = UNSET,
+        quota: inputs.Quota | UnsetType | None = UNSET,
+        placement_policy: Literal["spread", "pack", "fit", "keep-empty", "load"]
+        | UnsetType
+        | None = UNSET,
+        budget: str | UnsetType | None = UNSET,
+        cells: Sequence[str] | UnsetType | None = UNSET,
+    ) -> TenantView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``quota`` replaces all limits: an omitted or null limit is removed.
+        ``placement_policy``: null removes it, so that the cluster's applies. ``budget`` is the
+        monthly cost limit, in the currency of its price list; it only warns, and null removes
+        it. ``cells`` are the other cells of a federation in which the tenant and its roles
+        count.
+
+        ``PATCH /api/v1/tenants/{tenant}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/tenants/{segment(tenant)}",
+            {"dry_run": True},
+            {
+                "description": description,
+                "quota": quota,
+                "placement_policy": placement_policy,
+                "budget": budget,
+                "cells": cells,
+            },
         ).decode(TenantView)
 
     def list_members(

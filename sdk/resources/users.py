@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import Resource, WriteOptions, segment
 from ..views.account import UserView
+from ..views.plan import PlanView
 
 
 class UsersResource(Resource):
@@ -40,6 +41,15 @@ class UsersResource(Resource):
             UserView
         )
 
+    def plan_delete(self, user: str) -> UserView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/users/{user}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/users/{segment(user)}", {"dry_run": True}
+        ).decode(UserView)
+
     def create(
         self,
         *,
@@ -63,6 +73,30 @@ class UsersResource(Resource):
             **options,
         ).decode(UserView)
 
+    def plan_create(
+        self,
+        *,
+        name: str,
+        description: str | UnsetType = UNSET,
+        password: str | UnsetType | None = UNSET,
+        login: inputs.LoginOrder | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A user to create; without a ``password`` or a ``login`` only API keys work for them.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/users``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/users",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "description": description, "password": password, "login": login},
+        ).decode(PlanView)
+
     def update(
         self,
         user: str,
@@ -85,6 +119,28 @@ class UsersResource(Resource):
             None,
             {"description": description, "disabled": disabled, "name": name, "login": login},
             **options,
+        ).decode(UserView)
+
+    def plan_update(
+        self,
+        user: str,
+        *,
+        description: str | UnsetType | None = UNSET,
+        disabled: bool | UnsetType | None = UNSET,
+        name: str | UnsetType | None = UNSET,
+        login: inputs.LoginOrder | UnsetType | None = UNSET,
+    ) -> UserView:
+        """Return what ``update`` would do, and change nothing.
+
+        A new ``name`` keeps roles, sessions and keys. ``login`` replaces one at that provider.
+
+        ``PATCH /api/v1/users/{user}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/users/{segment(user)}",
+            {"dry_run": True},
+            {"description": description, "disabled": disabled, "name": name, "login": login},
         ).decode(UserView)
 
     def grant(

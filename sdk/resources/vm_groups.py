@@ -12,6 +12,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import Resource, WriteOptions, segment
 from ..transport import Page
+from ..views.plan import PlanView
 from ..views.vm_group import GroupLoadView, MemberAddress, VmGroupPlan, VmGroupView
 
 
@@ -39,6 +40,15 @@ class VmGroupsResource(Resource):
         """
         return self._calls.send(
             "DELETE", f"/api/v1/vm-groups/{segment(vm_group)}", **options
+        ).decode(VmGroupView)
+
+    def plan_delete(self, vm_group: str) -> VmGroupView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/vm-groups/{vm_group}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/vm-groups/{segment(vm_group)}", {"dry_run": True}
         ).decode(VmGroupView)
 
     def create(
@@ -82,6 +92,49 @@ class VmGroupsResource(Resource):
             },
             **options,
         ).decode(VmGroupView)
+
+    def plan_create(
+        self,
+        *,
+        template: str,
+        image: str | UnsetType = UNSET,
+        cloud_init: inputs.CloudInit | UnsetType | None = UNSET,
+        count: int | UnsetType = UNSET,
+        scaling: inputs.ScalingPatch | UnsetType | None = UNSET,
+        ready: str | UnsetType = UNSET,
+        spread: str | UnsetType | None = UNSET,
+        old_first: bool | UnsetType = UNSET,
+        times: inputs.TimesPatch | UnsetType = UNSET,
+        name: str,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        By default, a group has one member, which is ready when its guest agent answers. A
+        member that was ready and then fails for ``times.replace_after_s`` is deleted with its
+        disks.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/vm-groups``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/vm-groups",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "template": template,
+                "image": image,
+                "cloud_init": cloud_init,
+                "count": count,
+                "scaling": scaling,
+                "ready": ready,
+                "spread": spread,
+                "old_first": old_first,
+                "times": times,
+                "name": name,
+            },
+        ).decode(PlanView)
 
     def update(
         self,

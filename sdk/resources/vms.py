@@ -158,6 +158,7 @@ class VmsResource(Resource):
         os: Literal["windows"] | UnsetType | None = UNSET,
         expiry: inputs.ExpiryOrder | UnsetType | None = UNSET,
         cloud: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
     ) -> PlanView:
         """Return what ``create`` would do, and change nothing.
 
@@ -168,12 +169,14 @@ class VmsResource(Resource):
         overrides the template, and ``spec`` overrides it. With ``cloud``, the VM is created
         there, by that cloud's maps of flavors, images and networks.
 
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
         ``POST /api/v1/vms``
         """
         return self._calls.send(
             "POST",
             "/api/v1/vms",
-            {"dry_run": True},
+            {"replaces": replaces, "dry_run": True},
             {
                 "name": name,
                 "description": description,
@@ -336,6 +339,41 @@ class VmsResource(Resource):
             },
             **options,
         ).decode(VmView)
+
+    def plan_add_nic(
+        self,
+        vm: str,
+        *,
+        network: str,
+        mac: str | UnsetType | None = UNSET,
+        address: str | UnsetType | None = UNSET,
+        slot: int | UnsetType | None = UNSET,
+        groups: Sequence[str] | UnsetType = UNSET,
+        unfiltered: bool | UnsetType = UNSET,
+    ) -> PlanView:
+        """Return what ``add_nic`` would do, and change nothing.
+
+        ``address``: one from the network's subnet; without it, one is assigned if the network
+        has a subnet. ``mac`` is accepted in any usual notation, and normalized. Linux names a
+        NIC after its ``slot``: 192 makes it ens192. ``groups`` are the tenant's security groups
+        that filter its traffic. Without any, a new guarded NIC in an overlay network gets the
+        group ``default``, unless it is ``unfiltered``.
+
+        ``POST /api/v1/vms/{vm}/nics``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/nics",
+            {"dry_run": True},
+            {
+                "network": network,
+                "mac": mac,
+                "address": address,
+                "slot": slot,
+                "groups": groups,
+                "unfiltered": unfiltered,
+            },
+        ).decode(PlanView)
 
     def delete_nic(self, vm: str, nic: str, **options: Unpack[WriteOptions]) -> VmView:
         """Remove a stopped VM's NIC, identified by its MAC or its network.
@@ -862,6 +900,22 @@ class VmsResource(Resource):
             {"name": name, "quiesced": quiesced},
             **options,
         )
+
+    def plan_create_snapshot(
+        self, vm: str, *, name: str, quiesced: bool | UnsetType = UNSET
+    ) -> PlanView:
+        """Return what ``create_snapshot`` would do, and change nothing.
+
+        ``quiesced``: refuse the snapshot unless the guest's agent can freeze the file systems.
+
+        ``POST /api/v1/vms/{vm}/snapshots``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/snapshots",
+            {"dry_run": True},
+            {"name": name, "quiesced": quiesced},
+        ).decode(PlanView)
 
     def delete_snapshot(
         self, vm: str, snapshot: str, **options: Unpack[OperationOptions]

@@ -11,6 +11,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..views.operation import OperationView
+from ..views.plan import PlanView
 from ..views.resource import VolumeView
 
 
@@ -40,6 +41,15 @@ class VolumesResource(Resource):
             VolumeView
         )
 
+    def plan_delete(self, volume: str) -> VolumeView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/volumes/{volume}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/volumes/{segment(volume)}", {"dry_run": True}
+        ).decode(VolumeView)
+
     def create(
         self,
         *,
@@ -63,6 +73,30 @@ class VolumesResource(Resource):
             **options,
         ).decode(VolumeView)
 
+    def plan_create(
+        self,
+        *,
+        name: str,
+        size_gib: int,
+        pool: str | UnsetType = UNSET,
+        protected: bool | UnsetType = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        A disk that outlives its VM. Its file is created on the node where it is first attached.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/volumes``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/volumes",
+            {"replaces": replaces, "dry_run": True},
+            {"name": name, "size_gib": size_gib, "pool": pool, "protected": protected},
+        ).decode(PlanView)
+
     def update(
         self, volume: str, *, protected: bool, **options: Unpack[WriteOptions]
     ) -> VolumeView:
@@ -72,6 +106,18 @@ class VolumesResource(Resource):
         """
         return self._calls.send(
             "PATCH", f"/api/v1/volumes/{segment(volume)}", None, {"protected": protected}, **options
+        ).decode(VolumeView)
+
+    def plan_update(self, volume: str, *, protected: bool) -> VolumeView:
+        """Return what ``update`` would do, and change nothing.
+
+        ``PATCH /api/v1/volumes/{volume}``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/volumes/{segment(volume)}",
+            {"dry_run": True},
+            {"protected": protected},
         ).decode(VolumeView)
 
     def attach(

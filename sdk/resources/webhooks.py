@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
 from ..transport import Page
+from ..views.plan import PlanView
 from ..views.webhook import DeadLetterView, WebhookView
 
 
@@ -41,6 +42,15 @@ class WebhooksResource(Resource):
         return self._calls.send("DELETE", f"/api/v1/webhooks/{segment(webhook)}", **options).decode(
             WebhookView
         )
+
+    def plan_delete(self, webhook: str) -> WebhookView:
+        """Return what ``delete`` would do, and change nothing.
+
+        ``DELETE /api/v1/webhooks/{webhook}``
+        """
+        return self._calls.send(
+            "DELETE", f"/api/v1/webhooks/{segment(webhook)}", {"dry_run": True}
+        ).decode(WebhookView)
 
     def create(
         self,
@@ -78,6 +88,44 @@ class WebhooksResource(Resource):
             },
             **options,
         ).decode(WebhookView)
+
+    def plan_create(
+        self,
+        *,
+        name: str,
+        url: str,
+        kinds: Sequence[str] | UnsetType = UNSET,
+        objects: Sequence[str] | UnsetType = UNSET,
+        cluster: bool | UnsetType = UNSET,
+        form: Literal["standard", "chat", "teams"] | UnsetType = UNSET,
+        secret: str | UnsetType | None = UNSET,
+        replaces: str | None = None,
+    ) -> PlanView:
+        """Return what ``create`` would do, and change nothing.
+
+        Receives the tenant's events from now on; with ``cluster``, all events of the cluster.
+        ``kinds`` and ``objects`` filter as ``kind`` and ``object`` of ``GET /events``.
+        ``secret`` signs the messages: ``whsec_`` and 24 to 64 bytes in base64. One is generated
+        if none is given; a chat has none.
+
+        ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
+
+        ``POST /api/v1/webhooks``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/webhooks",
+            {"replaces": replaces, "dry_run": True},
+            {
+                "name": name,
+                "url": url,
+                "kinds": kinds,
+                "objects": objects,
+                "cluster": cluster,
+                "form": form,
+                "secret": secret,
+            },
+        ).decode(PlanView)
 
     def list_dead_letters(self, webhook: str) -> tuple[DeadLetterView, ...]:
         """List a webhook's dead letters (permanently rejected messages), oldest first.

@@ -8,9 +8,12 @@ import textwrap
 from collections.abc import Iterator
 from typing import Any
 
+from msgspec.structs import replace
+
 from controlplane.api.openapi import build_document
 from controlplane.api.schema import components
 from controlplane.registry import ROUTES
+from controlplane.services.schemas.requests import NoQuery
 from controlplane.services.schemas.views import ProgressFrameView
 
 Schema = dict[str, Any]
@@ -35,7 +38,9 @@ PRIMITIVES = {
 
 def render() -> str:
     """Return the whole file."""
-    document = build_document("", ROUTES, closed_enums=True)
+    # The console sends none of these dry runs, so it gets no plans from their routes.
+    routes = [replace(r, query=NoQuery, plans=False) if r.general_dry_run else r for r in ROUTES]
+    document = build_document("", routes, closed_enums=True)
     # OpenAPI does not describe what is in the event stream.
     streamed = components([ProgressFrameView], "{name}")
     schemas: dict[str, Schema] = {**streamed, **document["components"]["schemas"]}

@@ -45,7 +45,9 @@ def _kinds() -> Iterator[dict[str, Any]]:
         yield {
             "name": collection.removesuffix("s"),
             "secrets": sorted(create.secrets),
-            "dry_runs": [route.method for route in (create, patch) if _has_dry_run(route)],
+            "dry_runs": [
+                r.method for r in (create, patch, item["DELETE"]) if r and _has_dry_run(r)
+            ],
             "request": _shape_of(create.body, input_components),
             "patch": None if patch is None else _shape_of(patch.body, input_components),
             "view": _shape_of(view, components),
@@ -57,8 +59,8 @@ def _is_item(route: Route, create: Route) -> bool:
     return parent == create.path and last.startswith("{")
 
 
-def _has_dry_run(route: Route | None) -> bool:
-    return route is not None and issubclass(route.query, DryRunQuery)
+def _has_dry_run(route: Route) -> bool:
+    return issubclass(route.query, DryRunQuery)
 
 
 def _shape_of(struct: type[Struct], find_schemas: Any) -> dict[str, Any]:

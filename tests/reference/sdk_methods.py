@@ -166,7 +166,8 @@ def _method(
 ) -> str:
     """``fixed`` has the parameters of the query that the method sets itself."""
     full_name = f"{name_of(route)[0]}.{name}"
-    asked = [field for field in fields(route.query) if field.name not in HIDDEN]
+    hidden = HIDDEN if "dry_run" in fixed else HIDDEN | {"replaces"}
+    asked = [field for field in fields(route.query) if field.name not in hidden]
     names = [f"{parameter(part)}: str" for part in re.findall(r"{(\w+)}", route.path)]
     keywords = [declaration(field, "inputs.") for field in fields(route.body)]
     keywords += [
@@ -184,7 +185,7 @@ def _method(
     if "**options" in call:
         options = "OperationOptions" if ".operate(" in call else "WriteOptions"
         parameters.append(f"**options: Unpack[{options}]")
-    notes = (description(kind) for kind in (route.body, route.query) if _is_explained(kind))
+    notes = (description(kind) for kind in (route.body, route.query) if _is_explained(kind, hidden))
     paging = "Returns all pages, or the first ``limit`` items." if is_paged(route) else ""
     text = docstring(8, f"{summary}.", *notes, paging, f"``{route.method} {route.path}``")
     prologue = f"        {PROLOGUES[full_name]}\n" if full_name in PROLOGUES else ""
@@ -193,8 +194,8 @@ def _method(
     )
 
 
-def _is_explained(kind: type[Struct]) -> bool:
-    return not set(kind.__struct_fields__) <= HIDDEN | {"limit"}
+def _is_explained(kind: type[Struct], hidden: frozenset[str]) -> bool:
+    return not set(kind.__struct_fields__) <= hidden | {"limit"}
 
 
 def _call(

@@ -55,7 +55,7 @@ extends_documentation_fragment:
   - novacron.cluster.api
 attributes:
   check_mode:
-    description: Only reads and compares, so it also works with a plan-only API key.
+    description: Only reads and sends dry runs, so it also works with a plan-only API key.
     support: full
   diff_mode:
     description: Shows the fields that change.
@@ -121,7 +121,9 @@ try:
     import msgspec
     from novacron_client import objects
     from novacron_client.errors import ClientError, ProblemError
-    from novacron_client.objects import ChangeRefused, Effect
+    from novacron_client.objects import ChangeRefused, Effect, dry_runs
+    from novacron_client.objects.references import references
+    from novacron_client.objects.shapes import pointer_of
     from novacron_client.objects.validation import nearest
     from novacron_client.transport import Transport
 except ImportError:
@@ -159,6 +161,8 @@ class ObjectTask:
 
     def _create(self):
         self._check_creation()
+        if self.module.check_mode:
+            self._check_verdict(dry_runs.try_creation(self.inventory, self.kind, self.fields))
         return self._send_creation() if self._begin({}, self._shown(self.fields)) else None
 
     def _delete(self, view):
@@ -175,11 +179,15 @@ class ObjectTask:
         if refusals := [refusal for refusal in map(self._refusal, changes) if refusal]:
             raise ChangeRefused("; ".join(refusals))
         replaces = any(change.effect is Effect.REPLACE for change in changes)
+        subject = (self.inventory, self.kind, self.fields)
         if replaces:
             self._check_deletion(view)
             self._check_creation()
             if loss := self.kind.replacement_obstacle(self.inventory, view):
                 raise ChangeRefused(loss)
+            self._check_verdict(dry_runs.try_creation(*subject, view["id"]))
+        elif changes and self.module.check_mode:
+            self._check_verdict(dry_runs.try_change(*subject, view, changes))
         before = {change.pointer: self._value(change.path, change.old) for change in changes}
         after = {change.pointer: self._value(change.path, change.new) for change in changes}
         # Values that differ only in what is hidden would look unchanged.
@@ -216,6 +224,23 @@ class ObjectTask:
                 f"its creation returns a secret once ({', '.join(generated)}): set no_log on the "
                 "task, register the result, and save its secrets"
             )
+
+    def _check_verdict(self, verdict):
+        """Refuse what the API would. In check mode, earlier tasks have not made their changes."""
+        objections = verdict.objections
+        if self.module.check_mode:
+            named = [path for path, _, _ in references(self.fields)]
+            objections = [
+                found
+                for found in objections
+                if found.code not in dry_runs.CONFLICTS
+                and not dry_runs.may_go_away(
+                    found, self.kind, self.fields, named, awaits_others=True
+                )
+            ]
+        if objections:
+            texts = (f"{pointer_of(found.path) or '/'}: {found.message}" for found in objections)
+            raise ChangeRefused("; ".join(texts))
 
     def _check_deletion(self, view):
         if view.get("protected"):

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import Any
 
-from controlplane.api.route import BASE, Route, patch, post
+from controlplane.api.route import BASE, Route, patch, post, with_dry_run
 from controlplane.services.pools.changes import POOLS
 from controlplane.services.resource_kinds import CORE_KINDS
 from controlplane.services.resources.images import IMAGES
@@ -41,7 +41,7 @@ def resource_routes(kind: ResourceKind[Any, Any, Any]) -> Iterator[Route]:
         summary=f"Get one {kind.word} by id or name",
         view=kind.item,
     )
-    yield Route(
+    deletion = Route(
         method="DELETE",
         path=f"{BASE}/{kind.name}s/{{{name}}}",
         handler=lambda c: delete_item(c.context, c.principal, kind, c.path[name]),
@@ -50,6 +50,7 @@ def resource_routes(kind: ResourceKind[Any, Any, Any]) -> Iterator[Route]:
         summary=kind.deletes,
         view=kind.item,
     )
+    yield with_dry_run(deletion)
     if kind.create is not None:
         yield post(
             f"/{kind.name}s",

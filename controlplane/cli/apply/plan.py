@@ -19,9 +19,16 @@ from controlplane.cli.apply.declarations import (
     duplicate_errors,
 )
 from controlplane.cli.apply.export import exported
-from sdk.errors import ApiError, FieldError
+from sdk.errors import ApiError
 from sdk.objects import Difference, Effect, Fields, Inventory, open_operations
-from sdk.objects.kind import Request
+from sdk.objects.dry_runs import (
+    CONFLICTS,
+    Objection,
+    may_go_away,
+    try_change,
+    try_creation,
+    use_of,
+)
 from sdk.objects.references import references
 from sdk.objects.shapes import FieldPath
 from sdk.objects.validation import nearest
@@ -30,8 +37,6 @@ from sdk.transport import Transport
 
 # Operations that an interrupted run may have left open.
 _CREATIONS = frozenset({"vm.create", "image.import"})
-_RULE_WARNING = "warning from admission rule "
-_DRY_RUN = (("dry_run", "true"),)
 # A tenant, a kind and a name; the tenant is empty for an object of the whole cluster.
 _Key = tuple[str, str, str]
 
@@ -165,8 +170,10 @@ class Planner:
             step.refusals += self._refusals(step)
         if step.action in (Action.CREATE, Action.REPLACE) and not step.refusals:
             self._prepare_creation(step, is_final=is_final)
-        if step.action is not Action.NONE and not is_in_new_tenant and not self._dry_run(step):
-            self._check_references(step)
+        if is_in_new_tenant:
+            self._dry_run_elsewhere(step)
+        elif step.action is not Action.NONE:
+            self._check_references(step, is_tested=self._dry_run(step))
 
     def _has_tenant(self, step: Step) -> bool:
         try:
@@ -203,6 +210,8 @@ class Planner:
                 yield "VMs use it, so it cannot be replaced: declare another one, and move them"
             elif step.view and (loss := item.kind.replacement_obstacle(step.inventory, step.view)):
                 yield loss
+            elif step.view and (use := use_of(step.inventory, item.kind, step.view)):
+                yield f"it cannot be replaced: {use}"
             elif not may_replace:
                 yield f"add --replace {item.name} to delete it and create it again"
             return
@@ -239,66 +248,75 @@ class Planner:
 
     def _dry_run(self, step: Step) -> bool:
         """Have the API test a step, and return whether it could."""
-        item, kind = step.declaration, step.declaration.kind
-        request = None
-        if step.action is Action.CREATE and "POST" in kind.api.dry_runs and not item.unset:
-            request = Request("POST", f"/{kind.name}s", kind.creation(item.fields))
-        elif step.action is Action.UPDATE and step.view is not None:
-            request = kind.dry_run_request(item.fields, step.view, step.differences)
-        if request is None:
+        item, inventory, view = step.declaration, step.inventory, step.view
+        if view is not None and step.action is Action.UPDATE:
+            verdict = try_change(inventory, item.kind, item.fields, view, step.differences)
+        elif _lacks_secret(item) or (view is not None and item.kind.holds_data):
             return False
-        try:
-            plan = step.inventory.send(request.method, request.path, request.body, query=_DRY_RUN)
-        except ApiError as error:
-            return self._note_rejection(step, error)
+        else:
+            verdict = try_creation(inventory, item.kind, item.fields, view["id"] if view else "")
+        if verdict.untested:
+            step.warnings.append(f"not tested by a dry run: {verdict.untested}")
         # The security group or the pool that blocks a VM now may be part of this plan.
-        if step.action is Action.CREATE and plan.get("blocked") and not _awaits_others(step):
-            reasons = "; ".join(reason["message"] for vm in plan["vms"] for reason in vm["reasons"])
-            step.warnings.append(f"no node can run it now: {reasons}")
-        step.warnings += map(item.masked, plan.get("warnings", ()))
-        notes = (note for note in plan.get("notes", ()) if note.startswith(_RULE_WARNING))
-        step.warnings += (note.removeprefix("warning from ") for note in notes)
-        return True
+        if verdict.blocked and not _awaits_others(step):
+            step.warnings.append(f"no node can run it now: {verdict.blocked}")
+        step.warnings += map(item.masked, verdict.warnings)
+        self._errors += [
+            item.error(objection.path, objection.message)
+            for objection in verdict.objections
+            if not self._is_expected(step, objection)
+        ]
+        return not verdict.untested
 
-    def _note_rejection(self, step: Step, error: ApiError) -> bool:
-        item, problem = step.declaration, error.problem
-        if problem.status == HTTPStatus.FORBIDDEN and problem.code != "quota_exceeded":
-            step.warnings.append(f"not tested by a dry run: {problem.detail}")
-            return False
-        if (
-            problem.status >= HTTPStatus.TOO_MANY_REQUESTS
-            or problem.status == HTTPStatus.UNAUTHORIZED
-        ):
-            raise error
-        if problem.code == "name_taken" and step.inventory.get(item.kind.name, item.name):
-            return True  # Another run has just created it.
-        for fault in problem.errors or (FieldError("", problem.code, problem.detail),):
-            path = _path_in(item.fields, fault.pointer)
-            if not self._is_expected(step, path, fault.code):
-                self._errors.append(item.error(path, fault.message))
-        return True
+    def _dry_run_elsewhere(self, step: Step) -> None:
+        """Find the errors of a new tenant's object that it would have in any tenant."""
+        item = step.declaration
+        if _lacks_secret(item):
+            return
+        named = [path for path, _, _ in references(item.fields)]
+        self._errors += [
+            item.error(objection.path, objection.message)
+            for objection in try_creation(self._home, item.kind, item.fields).objections
+            if objection.path
+            and objection.path[0] in item.fields
+            and objection.code not in CONFLICTS
+            and not may_go_away(objection, item.kind, item.fields, named, awaits_others=True)
+        ]
 
-    def _is_expected(self, step: Step, path: FieldPath, code: str) -> bool:
+    def _is_expected(self, step: Step, objection: Objection) -> bool:
         """Return whether an earlier step of this plan may remove the cause of an error."""
-        if step.declaration.kind.name == "security-group" and code == "not_found":
+        item, kind = step.declaration, step.declaration.kind
+        if objection.code == "name_taken" and step.action is Action.CREATE:
+            # Another run has just created it.
+            fresh = Inventory(self._transport, step.inventory.tenant)
+            if kind.find(fresh, item.fields) or fresh.get(kind.name, item.name):
+                return True
+        if kind.name == "security-group" and objection.code == "not_found":
             # Rules can name groups that the same stage creates.
             groups = (key[2] for key in self._steps if key[1] == "security-group")
             return any(not step.inventory.named("security-group", name) for name in groups)
-        if not _awaits_others(step):
-            return False
-        named = [
-            self._declared(step, kind, name)
-            for place, kind, name in references(step.declaration.fields)
-            if path and place[: len(path)] == path
+        peers = (other for key, other in self._steps.items() if key[1] == kind.name)
+        changed = (o for o in peers if o is not step and o.view and o.action is not Action.NONE)
+        # Such as a floating IP that an earlier step takes from the VM that gets this one.
+        if kind.name != "vm" and objection.code in CONFLICTS and any(changed):
+            step.warnings.append(f"may be refused: {item.masked(objection.message)}")
+            return True
+        pending = [
+            path
+            for path, other_kind, name in references(item.fields)
+            if (other := self._declared(step, other_kind, name))
+            and (_is_pending(other) or _awaits_others(other))
         ]
-        if named:
-            return any(other is not None and _is_pending(other) for other in named)
-        return code in ("missing", "not_found", "quota_exceeded")
+        return may_go_away(
+            objection, kind, item.fields, pending, awaits_others=_awaits_others(step)
+        )
 
-    def _check_references(self, step: Step) -> None:
-        """Find misspelled names where the API has no dry run."""
+    def _check_references(self, step: Step, *, is_tested: bool) -> None:
+        """Find misspelled names in the fields that no dry run has had."""
         item, inventory = step.declaration, step.inventory
         for path, kind, name in references(item.fields):
+            if is_tested and _is_in_dry_run(step, path):
+                continue
             # A VM's spec can name networks and pools that only nodes define.
             if path[0] == "spec" and kind in ("network", "pool", "security-group"):
                 continue
@@ -319,6 +337,12 @@ class Planner:
                         existing[operation["target"]].operation = operation["id"]
 
 
+def _is_in_dry_run(step: Step, path: FieldPath) -> bool:
+    api = step.declaration.kind.api
+    shape = api.patch if step.action is Action.UPDATE else api.request
+    return shape is not None and shape.at(*path) is not None
+
+
 def _is_pending(step: Step) -> bool:
     is_importing = step.view is not None and step.view.get("state", "ready") != "ready"
     return step.action is not Action.NONE or is_importing
@@ -328,9 +352,6 @@ def _awaits_others(step: Step) -> bool:
     return any(_is_pending(other) or _awaits_others(other) for other in step.needs)
 
 
-def _path_in(fields: Fields, pointer: str) -> FieldPath:
-    """Return the declared field that an error of the API is about."""
-    parts = [part.replace("~1", "/").replace("~0", "~") for part in pointer.split("/")[1:]]
-    if parts[:1] == ["next_size"]:
-        parts = ["flavor"] if "flavor" in fields else ["spec", *parts[1:]]
-    return tuple(int(part) if part.isdecimal() else part for part in parts)
+def _lacks_secret(item: Declaration) -> bool:
+    """Return whether an unset variable leaves out a field that the API may require."""
+    return any(path[0] != "cloud_init" for path in item.unset)

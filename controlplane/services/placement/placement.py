@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.vm.vm_allocation import parts_of
 from controlplane.rules.masks import PlacementRules
 from controlplane.scheduler.moves import cold_request
 from controlplane.scheduler.place import Candidate, Plan, plan, reasons_against
@@ -22,7 +21,7 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import CandidateView, PlacementView, ReasonView
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.scope import find_vm, needs
-from controlplane.services.spec.validation import check_new_vm
+from controlplane.services.spec.validation import check_new_vm, planned_parts
 from shared.derived.unpinned_vms import is_proven_stopped, is_stopped, tie_to_node
 from shared.derived.vm_properties import is_displaced, may_run_elsewhere, unknown_node
 from shared.model import Vm
@@ -73,7 +72,7 @@ async def explain_vm(context: Context, principal: Principal, reference: str) -> 
 def hypothetical_vm(context: Context, principal: Principal, new: NewVm) -> Vm:
     """Return the record that a new VM would have, without an id; only for planning."""
     now = context.clock.now()
-    parts = parts_of(context.state, principal.scope.tenant, "", new.spec)
+    parts = planned_parts(context.state, principal.scope.tenant, new)
     return Vm(
         id="",
         name=new.name,

@@ -15,6 +15,7 @@ from controlplane.commands.resources.images import (
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
 from controlplane.images.oci.reference import SCHEME
 from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.dry_run import is_dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.resources.image_catalog import find_entry
 from controlplane.services.resources.named_resources import (
@@ -55,11 +56,14 @@ async def make_image(context: Context, principal: Principal, new: NewImage) -> O
     image_id, source = context.new_id("image"), new.source
     login = None if source is None else _login(context, principal, source)
     check_capacity(context)
+    url = ""
+    if source is not None:
+        url = context.sources.accept(image_id, source.url, is_dry_run=is_dry_run(context))
     command = RegisterImage(
         id=image_id,
         name=new.name,
         tenant=principal.scope.tenant,
-        source="" if source is None else context.sources.accept(image_id, source.url),
+        source=url,
         importer="" if source is None else context.replica,
         sha256="" if source is None or source.sha256 is None else source.sha256,
         login=login,

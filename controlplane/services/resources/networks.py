@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import ROUTERS, unknown_router
+from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.networks import (
     CreateNetwork,
     DeleteNetwork,
@@ -35,6 +36,7 @@ from controlplane.commands.upgrade import (
 )
 from controlplane.commands.vm.vm_allocation import ADDRESSES_MAX
 from controlplane.services.context import Context, Permission, Principal, write_permission
+from controlplane.services.dry_run import replaced_id
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,
@@ -206,6 +208,7 @@ def _checked(context: Context, new: NewNetwork) -> Network:
     faults = [*_kind(new), *name_faults(new.name), *_nodes_own(context.state, new)]
     text = new.subnet or (_free_subnet(context.state) if new.nat else None)
     addresses: dict[str, str | None] = {}
+    others = RecordView.without(context.state, Network, replaced_id(context))
     if text is None:
         for name in ("gateway", "first", "last"):
             if getattr(new, name) is not None:
@@ -220,7 +223,7 @@ def _checked(context: Context, new: NewNetwork) -> Network:
                 message = "must be an IPv4 subnet, because nat is set"
                 faults.append(FieldError("/subnet", "not_allowed", message))
             addresses = _addresses(new, subnet, faults)
-            faults += _overlaps(context.state, new, subnet)
+            faults += _overlaps(others, new, subnet)
             faults += _used_by_nodes(context.state, new, subnet)
     now = context.clock.now()
     network = Network(
@@ -239,7 +242,7 @@ def _checked(context: Context, new: NewNetwork) -> Network:
         guarded=new.guarded,
         dhcp6=new.dhcp6,
     )
-    faults += reserved_range_faults(context.state.outside_networks(), network)
+    faults += reserved_range_faults(others.outside_networks(), network)
     if faults:
         raise ValidationFailed(tuple(faults))
     return network
@@ -350,12 +353,11 @@ def _used_subnets(state: ClusterState) -> Iterator[tuple[str, UsedSubnet]]:
             yield versioned.record.name, used
 
 
-def _overlaps(state: ClusterState, new: NewNetwork, subnet: Subnet) -> Iterator[FieldError]:
+def _overlaps(records: RecordView, new: NewNetwork, subnet: Subnet) -> Iterator[FieldError]:
     """Yield a fault for each network whose addresses overlap. Two on the same bridge and VLAN would
     assign an address twice; two NAT networks on the same nodes would take each other's packets.
     """
-    for versioned in state.networks.values():
-        other = versioned.record
+    for other in records.all_of(Network):
         same = (other.bridge, other.vlan, other.nat) == (new.bridge or "", new.vlan, new.nat)
         if other.subnet is None or not same or not (new.bridge or new.nat):
             continue

@@ -111,6 +111,7 @@ class NewVm(Struct, frozen=True, kw_only=True):
     """A complete new VM, as ``spec/vm_defaults.py`` builds it, with its flavor and template.
 
     ``env`` has the values of a container's environment, except those that its template has.
+    ``replaces`` is the id of a VM whose addresses a dry run counts as free.
     """
 
     name: Name
@@ -123,6 +124,7 @@ class NewVm(Struct, frozen=True, kw_only=True):
     expiry: ExpiryOrder | None = None
     cloud: str | None = None
     env: dict[str, str] = {}
+    replaces: str = ""
 
 
 class LimitOrder(Struct, frozen=True, kw_only=True):
@@ -393,6 +395,12 @@ class DryRunQuery(Struct, frozen=True, kw_only=True):
     """``dry_run``: return the effects of the write without changing anything."""
 
     dry_run: bool = False
+
+
+class CreationQuery(DryRunQuery, frozen=True, kw_only=True):
+    """``replaces``: with ``dry_run``, test the creation as if this object had been deleted."""
+
+    replaces: Reference | None = None
 
 
 class RemoveNodeQuery(DryRunQuery, frozen=True, kw_only=True):

@@ -12,11 +12,12 @@ from msgspec import Struct
 
 from controlplane.commands.expiry import check_expiry_level
 from controlplane.commands.placement_errors import placement_faults
+from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
 from controlplane.commands.vm.cpu import node_cpus, unknown_model
-from controlplane.commands.vm.vm_allocation import parts_of, unknown_network
+from controlplane.commands.vm.vm_allocation import Library, VmAllocation, parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.spec.containers import check_has_root, new_container_faults
@@ -26,7 +27,7 @@ from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state import ClusterState
 from shared.derived.pools import is_managed
 from shared.errors import FieldError, ValidationFailed
-from shared.model import Power, VmSpec
+from shared.model import Power, Vm, VmSpec
 from shared.parts.containers import KERNEL
 from shared.parts.spec_parts import DEVICE, MEMORY_MIB_MIN, BootDevice, Firmware
 from shared.records.networks import Network
@@ -86,8 +87,14 @@ def part_faults(state: ClusterState, tenant: str, new: NewVm) -> tuple[FieldErro
         *placement_faults(new.spec.placement),
         *cloud_init_faults(new.cloud_init or CloudInit()),
         *_known_to_a_node(state, tenant, new.spec),
-        *parts_of(state, tenant, "", new.spec).faults,
+        *planned_parts(state, tenant, new).faults,
     )
+
+
+def planned_parts(state: ClusterState, tenant: str, new: NewVm) -> VmAllocation:
+    """Return the addresses and images that a new VM would get."""
+    library: Library = RecordView.without(state, Vm, new.replaces) if new.replaces else state
+    return parts_of(library, tenant, "", new.spec)
 
 
 def check_name(name: str) -> None:

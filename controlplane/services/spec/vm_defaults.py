@@ -18,6 +18,7 @@ from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, check_spec, has_level
 from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Principal
+from controlplane.services.dry_run import replaced_id
 from controlplane.services.schemas.requests import NewVm, VmOrder
 from controlplane.services.spec.containers import as_container, given_env
 from controlplane.services.spec.image_cpu import windows_cpu_faults
@@ -65,6 +66,8 @@ def resolved_vm(
     """
     state, tenant = context.state, principal.scope.tenant
     whole = whole_vm(state, tenant, order)
+    if replaced := replaced_id(context):
+        whole = replace(whole, new=replace(whole.new, replaces=replaced))
     faults = whole.faults
     if order.expiry is not None:
         faults += tuple(expiry_faults(order.expiry, context.clock.now()))

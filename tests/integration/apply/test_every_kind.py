@@ -7,8 +7,10 @@ from pathlib import Path
 
 import pytest
 
+from controlplane.cli.apply.declarations import read_declarations
 from controlplane.cli.terraform.values import UNKNOWN, from_json, to_json
 from sdk.objects import KINDS, Inventory
+from sdk.objects.dry_runs import try_creation
 from tests.worlds.cli.terraform import Instance, Run
 from tests.worlds.integration.declared import Team, simulated_cluster
 
@@ -78,6 +80,17 @@ def test_terraform_changes_no_argument_that_is_ignored(applied, login, tmp_path,
 
     assert resource.state["timeouts"]["update"] == "5s"
     assert writes == []
+
+
+def test_no_object_is_in_the_way_of_its_own_replacement(applied, login, tmp_path):
+    transport = Run(login | {"HOME": str(tmp_path)}).provider.cluster.transport
+    for item in read_declarations(FILE, SECRETS):
+        inventory = Inventory(transport, item.tenant)
+        view = item.kind.find(inventory, item.fields)
+
+        assert try_creation(inventory, item.kind, item.fields).objections, item.title
+        assert not try_creation(inventory, item.kind, item.fields, view["id"]).objections
+    transport.close()
 
 
 def test_secrets_reach_only_their_file(applied):

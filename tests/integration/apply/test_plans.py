@@ -6,6 +6,7 @@ import json
 
 import pytest
 
+from sdk.objects.dry_runs import Verdict
 from tests.worlds.integration.declared import Team
 
 VM = """
@@ -132,7 +133,7 @@ def test_vm_is_never_replaced(web, old, new, reason):
     assert web.ids("vm") == before
 
 
-def test_object_without_data_is_replaced_only_by_name_and_restored_if_that_fails(team):
+def test_object_without_data_is_replaced_only_by_name_and_restored_if_that_fails(team, monkeypatch):
     team.write("{kind: template, name: base, spec: {vcpus: 1}}")
     team.apply()
     team.edit("vcpus: 1", "vcpus: 2")
@@ -143,6 +144,12 @@ def test_object_without_data_is_replaced_only_by_name_and_restored_if_that_fails
     team.assert_no_drift()
 
     team.edit("vcpus: 2", "vcpus: 3, nics: [{network: missing}]")
+    before = team.ids("template")
+    assert "template base: spec.nics[0].network" in team.apply("--replace", "base", status=2)
+    assert team.ids("template") == before
+
+    # As if the network had been deleted since the plan.
+    monkeypatch.setattr("controlplane.cli.apply.plan.try_creation", lambda *_: Verdict())
     assert "restored, because" in team.apply("--replace", "base", status=9)
     assert team.get("/templates/base")["spec"] == {"vcpus": 2}
 
@@ -215,6 +222,44 @@ def test_errors_that_only_the_cluster_knows_come_at_once_with_their_lines(team):
     ]
     assert "did you mean a?" in lines[1]
     assert "new" not in team.ids("network")
+
+
+def test_dry_run_finds_what_the_run_would_refuse_in_any_kind_and_tenant(team):
+    team.write("""
+        admission-rule: [{name: bad, message: Too large, expression: "vm.spec.vcpus <= 8 &&"}]
+        security-group:
+          - {name: web, allow: ["tcp:80800@web"]}
+          - {name: db, allow: ["tcp:80800"], tenant: later}
+          - {name: fine, allow: [tcp:22@other], tenant: later}
+          - {name: other, tenant: later}
+        network: [{name: dmz, bridge: br0, subnet: 10.1.0.0/24, gateway: 10.2.0.1}]
+        tenant: [{name: later}]
+    """)
+
+    lines = team.plan(status=2).replace(f"{team.directory}/", "").splitlines()
+
+    assert [line.split(" ")[:4] for line in lines[:-1]] == [
+        ["main.yaml:1:", "admission-rule", "bad:", "expression:"],
+        ["main.yaml:3:", "security-group", "web:", "allow[0]:"],
+        ["main.yaml:4:", "security-group", "later/db:", "allow[0]:"],
+        ["main.yaml:7:", "network", "dmz:", "gateway:"],
+    ]
+
+
+def test_dry_run_finds_an_invalid_change_and_the_use_of_a_replaced_object(team):
+    team.write("""
+        event-rule: [{name: checked, on: [vm.crashed], action: snapshot, condition: "true"}]
+        network: [{name: used, overlay: true, guarded: true}]
+        template: [{name: member, spec: {nics: [{network: used}], vcpus: 1, memory_mib: 256,
+          boot: {kernel: tiny-kernel}}}]
+        vm-group: [{name: empty, template: member, count: 0}]
+    """)
+    team.apply()
+    team.edit("guarded: true", "guarded: false")
+    assert "cannot be replaced: the VM group 'empty'" in team.apply("--replace", "*", status=4)
+
+    team.edit('"true"', '"true &&"')
+    assert "main.yaml:1: event-rule checked: condition:" in team.plan(status=2)
 
 
 def test_plan_only_key_plans_without_the_secrets_and_applies_nothing(web, login, tmp_path):

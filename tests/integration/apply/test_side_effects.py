@@ -7,6 +7,7 @@ import json
 import pytest
 
 from sdk.objects import KINDS
+from sdk.objects.dry_runs import Verdict
 from tests.worlds.integration.declared import Team
 
 SIZE = "vcpus: 1, memory_mib: 256, boot: {kernel: tiny-kernel}"
@@ -129,7 +130,7 @@ def test_overlay_network_is_told_from_the_cluster_network_of_its_name(team):
     team.assert_no_drift()
 
 
-def test_key_has_no_drift_and_is_not_called_restored_without_its_token(team):
+def test_key_has_no_drift_and_is_not_called_restored_without_its_token(team, monkeypatch):
     saved = team.directory.parent / "secrets"
     saved.touch(0o644)
     text = """
@@ -139,6 +140,8 @@ def test_key_has_no_drift_and_is_not_called_restored_without_its_token(team):
     applied(team, text, "--save-secrets", saved).assert_no_drift()
     assert saved.stat().st_mode & 0o777 == 0o600
     team.edit("10.0.0.1/8", "10.0.0.0/99")
+    assert "addresses[0]" in team.apply("--replace", "key", "--save-secrets", saved, status=2)
+    monkeypatch.setattr("controlplane.cli.apply.plan.try_creation", lambda *_: Verdict())
 
     output = team.apply("--replace", "key", "--save-secrets", saved, status=9)
 

@@ -35,6 +35,7 @@ from controlplane.features.imports.schemas import (
 from controlplane.features.imports.services.plans import options_for, plan_vm
 from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.dry_run import dry_run, is_dry_run
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, shown
@@ -92,10 +93,14 @@ async def create_import_source(
         url=url,
         target=target.id,
         host_key=new.host_key,
-        authorized_line=await _line_for(context, target.id, url, new.host_key),
+        authorized_line="",
     )
+    source = with_defaults(source, new.networks, new.pool)
+    if is_dry_run(context):  # It ends at the first call to the vault.
+        await dry_run(context, CreateImportSource(source=source, by=principal.author))
+    line = await _line_for(context, target.id, url, new.host_key)
     login = None if new.password is None else await _tried_login(context, source, new.password)
-    source = replace(with_defaults(source, new.networks, new.pool), login=login.id if login else "")
+    source = replace(source, authorized_line=line, login=login.id if login else "")
     command = CreateImportSource(source=source, login=login, by=principal.author)
     return item_after(context, IMPORT_SOURCES, await context.execute(command))
 
