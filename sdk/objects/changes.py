@@ -129,6 +129,28 @@ def delete(
         deadline.sleep(f"{kind.name} {object_id} is still being deleted")
 
 
+def snapshots_with(inventory: Inventory, volume: Fields) -> list[str]:
+    """Return the names of the snapshots that keep a volume attached, newest first."""
+    try:
+        found = inventory.send("GET", f"/vms/{volume['vm']}/snapshots") if volume["vm"] else {}
+    except ApiError:
+        return []  # The VM is gone or hidden, and the deletion will tell.
+    return [s["name"] for s in reversed(found.get("items", ())) if volume["disk"] in s["disks"]]
+
+
+def delete_snapshots_with(inventory: Inventory, volume: Fields, timeout_s: float | None) -> None:
+    """Delete the snapshots that contain a volume, beside others who do so. Raises ClientError."""
+    deadline = _Deadline(timeout_s)
+    busy_vm = _BusyVm(inventory, KINDS["volume"], deadline)
+    while names := snapshots_with(inventory, volume):
+        try:
+            path = f"/vms/{volume['vm']}/snapshots/{names[0]}"
+            _perform(inventory, Request("DELETE", path), deadline)
+        except ApiError as error:
+            if error.problem.code != "not_found" and not busy_vm.awaited(error, volume):
+                raise
+
+
 def open_operations(inventory: Inventory, target: str = "") -> list[Fields]:
     """Return the unfinished operations of the tenant, or of one object."""
     query = (*_OPEN, *([("target", target)] if target else []))

@@ -72,8 +72,10 @@ def use_of(inventory: Inventory, kind: Kind, view: Fields) -> str:
     # The deletion of a VM, and one that begins with a detachment, wait for what is in the way.
     if further or kind.name == "vm" or "DELETE" not in kind.api.dry_runs:
         return ""
-    objections = _try(inventory, request, {}).objections
-    return next((found.message for found in objections if found.code in CONFLICTS), "")
+    verdict = _try(inventory, request, {})
+    if verdict.untested and kind.name == "network" and view["vms"]:
+        return f"VMs use the network {view['name']!r}"
+    return next((found.message for found in verdict.objections if found.code in CONFLICTS), "")
 
 
 def may_go_away(

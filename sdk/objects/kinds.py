@@ -128,6 +128,13 @@ class Network(Kind):
         derived = ("gateway", "first", "last") if view["overlay"] else ()
         return without(super().describe(inventory, view), *derived)
 
+    def _compare(
+        self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
+    ) -> Iterator[Difference]:
+        reason = "existing guests get them only by DHCP in an overlay network"
+        for found in super()._compare(inventory, fields, live, view):
+            yield replace(found, reason=reason) if found.path == ("dns",) else found
+
 
 class Template(Kind):
     secret_paths = (ENV,)

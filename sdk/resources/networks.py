@@ -197,13 +197,23 @@ class NetworksResource(Resource):
             **options,
         ).decode(NetworkView)
 
-    def plan_update(self, network: str, *, router: str | None) -> NetworkView:
+    def plan_update(
+        self,
+        network: str,
+        *,
+        router: str | UnsetType | None = UNSET,
+        dns: Sequence[str] | UnsetType = UNSET,
+    ) -> NetworkView:
         """Return what ``update`` would do, and change nothing.
 
-        ``router``: the router of an overlay network; null detaches it.
+        ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
+        new NICs, and for guests that use DHCP in an overlay network.
 
         ``PATCH /api/v1/networks/{network}``
         """
         return self._calls.send(
-            "PATCH", f"/api/v1/networks/{segment(network)}", {"dry_run": True}, {"router": router}
+            "PATCH",
+            f"/api/v1/networks/{segment(network)}",
+            {"dry_run": True},
+            {"router": router, "dns": dns},
         ).decode(NetworkView)

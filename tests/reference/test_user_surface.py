@@ -10,8 +10,6 @@ import pytest
 from tests.reference.user_surface import LISTS, facts
 
 _PLAN = ', {"$ref": "#/components/schemas/PlanView"}'
-# Request fields that have become optional: every request of that release is still valid.
-_RELAXED = {"api schema NetworkPatchInput requires ['router']"}
 
 
 @pytest.fixture(scope="module")
@@ -23,8 +21,14 @@ def present() -> set[str]:
 def test_everything_that_a_release_offered_still_exists(release: str, present: set[str]) -> None:
     offered = (LISTS / f"{release}.txt").read_text().splitlines()
     assert len(offered) > 5000
-    kept = {part for fact in present for part in _parts(fact)} | _RELAXED
+    kept = {part for fact in present for part in _parts(fact)}
+    kept |= {old for old in offered if " requires [" in old and _requires_less(old, present)}
     assert [part for fact in offered for part in _parts(fact) if part not in kept] == []
+
+
+def _requires_less(old: str, present: set[str]) -> bool:
+    """Return whether a request that had required fields has none any more."""
+    return f"{old.partition(' requires ')[0]} requires []" in present
 
 
 def _parts(fact: str) -> list[str]:

@@ -73,7 +73,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/networks/{network}",
         change_network,
-        "Set the router of an overlay network, or the closed subnets of an outside one",
+        "Change a network's DNS servers, router or closed subnets",
         or_permission=NETWORKS.writes_own,
     ),
     post(

@@ -29,7 +29,7 @@ _closed_option = click.option(
 
 @click.group()
 def network() -> None:
-    """Create and delete networks for VMs."""
+    """Create, change and delete networks for VMs."""
 
 
 @network.command("create")
@@ -114,6 +114,10 @@ def create_network(
 @click.argument("name", metavar="NETWORK")
 @_router_option
 @click.option("--no-router", is_flag=True, help="Detach the network from its router.")
+@click.option(
+    "--dns", multiple=True, metavar="ADDRESS", help="Replace the DNS servers; repeatable."
+)
+@click.option("--no-dns", is_flag=True, help="Remove the DNS servers.")
 @_closed_option
 @click.option("--no-closed", is_flag=True, help="Remove all closed subnets.")
 @output_option
@@ -123,21 +127,25 @@ def set_network(
     name: str,
     router: str | None,
     no_router: bool,
+    dns: tuple[str, ...],
+    no_dns: bool,
     closed: tuple[str, ...],
     no_closed: bool,
     form: str | None,
 ) -> None:
-    """Set the router of an overlay network, or the closed subnets of an outside one.
+    """Change a network's DNS servers, router or closed subnets.
 
-    --closed replaces all earlier closed subnets.
+    Existing guests get new DNS servers only by DHCP in an overlay network. --closed replaces all
+    earlier closed subnets.
     """
-    if closed and no_closed:
-        raise click.UsageError("--closed and --no-closed are mutually exclusive")
     output, patch = invocation.output(form), changes.set_or_clear("router", router, no_router)
-    patch |= {"closed": list(closed)} if closed or no_closed else {}
+    for field, values, clear in (("dns", dns, no_dns), ("closed", closed, no_closed)):
+        if values and clear:
+            raise click.UsageError(f"--{field} and --no-{field} are mutually exclusive")
+        patch |= {field: list(values)} if values or clear else {}
     path = path_of("networks", name)
     answer = changes.patch_object(
-        invocation, path, patch, "--router, --no-router, --closed or --no-closed"
+        invocation, path, patch, "--router, --no-router, --dns, --no-dns, --closed or --no-closed"
     )
     changes.show_changed(output, answer, NetworkView, _summary)
 

@@ -6,11 +6,13 @@ import zlib
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.cli.core.invocation import Invocation
 from sdk.errors import ApiError, ClientError
 from sdk.objects import Difference, Inventory, Kind
-from sdk.objects.shapes import Fields, without
+from sdk.objects.dry_runs import Objection
+from sdk.objects.shapes import FieldPath, Fields, without
 from sdk.transport import Transport, release_of
 from shared.runtime.ids import CELL_LENGTH, UNIQUE_LENGTH
 from shared.version import VERSION
@@ -39,13 +41,27 @@ class Approval(Struct, frozen=True, kw_only=True):
     is_waiting: bool
 
 
+class Successor(Struct, frozen=True):
+    """A replacement as its plan has tested it.
+
+    ``open_paths`` are values that the run has yet to provide, and ``accepted`` the objections whose
+    cause it may remove.
+    """
+
+    tenant: str | None
+    fields: Fields
+    open_paths: list[FieldPath]
+    accepted: tuple[Objection, ...]
+
+
 class Private(Struct, frozen=True, kw_only=True):
     """What the provider stores with a resource, besides its attributes.
 
     The object exists in ``cluster`` and ``tenant`` from ``revision`` on, and ``caller`` could see
     it. ``view`` is the object at the last refresh: a saved plan must come out the same when it is
     applied. ``declared`` are the configured fields of the last apply; None after an import.
-    ``approval`` exists only between the plan and the apply of an update.
+    ``approval`` exists only between the plan and the apply of an update, ``successor`` and
+    ``plan_log`` between those of a replacement or deletion.
     """
 
     cluster: str
@@ -55,6 +71,11 @@ class Private(Struct, frozen=True, kw_only=True):
     view: Fields | None = None
     declared: Fields | None = None
     approval: Approval | None = None
+    successor: Successor | None = None
+    plan_log: str = ""
+
+    def without_plan(self) -> Private:
+        return replace(self, approval=None, successor=None, plan_log="")
 
     def encode(self) -> bytes:
         return zlib.compress(msgspec.json.encode(self))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import threading
 from collections.abc import Mapping
+from functools import partial
 
 import msgpack
 from msgspec.structs import replace
@@ -14,13 +15,15 @@ from controlplane.cli.terraform import plugin_pb2 as pb
 from controlplane.cli.terraform.cluster import Cluster, Private, transport_for
 from controlplane.cli.terraform.diagnostics import Diagnostics
 from controlplane.cli.terraform.journal import CreationJournal
+from controlplane.cli.terraform.plan_log import PlanLog
 from controlplane.cli.terraform.plugin_server import Method
+from controlplane.cli.terraform.preflight import DESTROYS, Preflight
 from controlplane.cli.terraform.resources import Resource, Stored
 from controlplane.cli.terraform.schema import ResourceType, provider_schema
 from controlplane.cli.terraform.values import unknown_paths
 from sdk.errors import ClientError
 from sdk.objects import KINDS, Kind
-from sdk.objects.shapes import FieldPath
+from sdk.objects.shapes import FieldPath, Fields
 
 
 class Provider:
@@ -29,6 +32,7 @@ class Provider:
     def __init__(self, invocation: Invocation, kinds: Mapping[str, Kind] = KINDS) -> None:
         self.stopping = threading.Event()
         self.journal = CreationJournal(invocation.environ)
+        self.plan_log = PlanLog(invocation.environ)
         self.types = {resource.name: resource for resource in map(ResourceType, kinds.values())}
         self._invocation = invocation
         self._cluster: Cluster | None = None
@@ -102,13 +106,17 @@ class Provider:
         with diagnostics.reporting(f"Cannot plan the {resource.kind.name}"):
             if config is None:
                 planning.check_deletion(resource, prior or {}, diagnostics)
+                planned_private = self._plan_deletion(resource, prior, request.private, diagnostics)
             elif prior is None:
                 planned = planning.plan_creation(resource, config, diagnostics)
+                planned_private = self._check_new(resource, config, request.private, diagnostics)
             else:
                 private = Private.decode(request.private)
                 change = planning.Change(self.cluster, resource, prior, config, private)
                 change.check(diagnostics)
                 planned, replacing = change.plan()
+                if not (replacing or diagnostics.has_errors):
+                    self._preflight(resource, diagnostics).check_update(change, config)
                 approval = None if replacing or planned == prior else change.approval()
                 planned_private = replace(private, view=change.view, approval=approval).encode()
         return pb.PlanResponse(
@@ -117,6 +125,29 @@ class Provider:
             private=planned_private,
             diagnostics=diagnostics.items,
         )
+
+    def _plan_deletion(
+        self, resource: ResourceType, prior: Fields | None, private: bytes, diagnostics: Diagnostics
+    ) -> bytes:
+        if self._cluster is None or prior is None or not private or diagnostics.has_errors:
+            return private
+        old = Private.decode(private).without_plan()
+        self._preflight(resource, diagnostics).check_deletion(old, prior["id"])
+        return replace(old, plan_log=self.plan_log.id).encode()
+
+    def _check_new(
+        self, resource: ResourceType, config: Fields, private: bytes, diagnostics: Diagnostics
+    ) -> bytes:
+        """Terraform plans a replacement as a creation too, with the old object's private data."""
+        if self._cluster is None or diagnostics.has_errors:
+            return private
+        old, preflight = private and Private.decode(private), self._preflight(resource, diagnostics)
+        if not old or old.view is None:
+            preflight.check_creation(config)
+            return private
+        planning.check_deletion(resource, old.view, diagnostics)
+        successor = preflight.check_replacement(config, old, old.view)
+        return replace(old, successor=successor, plan_log=self.plan_log.id).encode()
 
     def apply(self, request: pb.ChangeRequest) -> pb.ApplyResponse:
         resource, diagnostics = self._begin(request.type_name)
@@ -130,10 +161,19 @@ class Provider:
             if prior is None:
                 result = served.create(planned, config, self.journal)
             elif planned is None:
-                served.delete(Stored(prior, Private.decode(private)))
+                plan = Private.decode(private)
+                private = plan.without_plan().encode()
+                if plan.successor is not None:
+                    preflight = self._preflight(resource, diagnostics)
+                    preflight.check_successor(plan.successor, prior["id"])
+                if diagnostics.has_errors:
+                    result = Stored(prior, plan.without_plan())
+                else:
+                    is_destroyed = partial(self.plan_log.had, plan.plan_log, DESTROYS)
+                    served.delete(Stored(prior, plan), is_destroyed)
             else:
                 planned_private = Private.decode(private)
-                stored = Stored(prior, replace(planned_private, approval=None))
+                stored = Stored(prior, planned_private.without_plan())
                 private = stored.private.encode()
                 result = served.update(stored, planned, config, planned_private.approval)
             state, private = _encode(resource, result)
@@ -165,6 +205,9 @@ class Provider:
     def _begin(self, type_name: str) -> tuple[ResourceType, Diagnostics]:
         resource = self.types[type_name]
         return resource, Diagnostics(resource, self._cluster.release_note if self._cluster else "")
+
+    def _preflight(self, resource: ResourceType, diagnostics: Diagnostics) -> Preflight:
+        return Preflight(self.cluster, resource, self.plan_log, diagnostics)
 
     def _serve(self, resource: ResourceType, diagnostics: Diagnostics) -> Resource:
         return Resource(self.cluster, resource, diagnostics, self.stopping)

@@ -25,6 +25,7 @@ from controlplane.cli.terraform.values import from_json, overlay, resolve_unknow
 from sdk import objects
 from sdk.errors import ApiError, ClientError, OperationFailed, Unreachable, WaitTimeout
 from sdk.objects import Created, Inventory
+from sdk.objects.changes import delete_snapshots_with
 from sdk.objects.shapes import Fields, value_at, without
 from sdk.retries import is_temporary
 
@@ -156,11 +157,17 @@ class Resource:
             stored = self._with_view(inventory, stored, view)
         return replace(stored, state=resolve_unknowns(planned, stored.state))
 
-    def delete(self, prior: Stored) -> None:
+    def delete(self, prior: Stored, is_destroyed: Callable[[str], bool]) -> None:
+        """``is_destroyed`` tells by its id whether the plan destroys another object too."""
         object_id, limit_s = prior.state["id"], timeout_s(prior.state, "delete")
-        if self._cluster.fetch(self._kind, object_id, prior.private) is not None:
-            inventory = self._cluster.inventory_of(prior.private)
-            self._interruptibly(lambda: objects.delete(inventory, self._kind, object_id, limit_s))
+        if (view := self._cluster.fetch(self._kind, object_id, prior.private)) is None:
+            return
+        inventory = self._cluster.inventory_of(prior.private)
+        # Terraform destroys a volume before its VM, whose snapshots keep it attached.
+        vm = view["vm"] if self._kind.name == "volume" and not view["protected"] else None
+        if vm and is_destroyed(vm) and not value_at(inventory.get("vm", vm), ("protected",)):
+            self._interruptibly(lambda: delete_snapshots_with(inventory, view, limit_s))
+        self._interruptibly(lambda: objects.delete(inventory, self._kind, object_id, limit_s))
 
     def _find(self, inventory: Inventory, name: str) -> Fields:
         kind = self._kind

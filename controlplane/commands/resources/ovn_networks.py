@@ -20,7 +20,13 @@ from controlplane.commands.resources.networks import release_from_groups
 from controlplane.commands.resources.tunnel_keys import free_tunnel_key
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
+from controlplane.commands.upgrade import (
+    REVIEW_LEVEL,
+    STORAGE_LEVEL,
+    TOPOLOGY_LEVEL,
+    has_level,
+    require_level,
+)
 from controlplane.state import ClusterState
 from shared.derived.vm_properties import ovn_nics
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
@@ -124,6 +130,28 @@ class RouteNetwork(Struct, frozen=True, kw_only=True, tag="route_network"):
         if network.router and changed.router != network.router:
             check_detachable(transaction, network)
         return change_named(transaction, "tenant_network", changed, self.by)
+
+
+class SetNetworkDns(Struct, frozen=True, kw_only=True, tag="set_network_dns"):
+    """Sets the DNS servers of any network, and returns its id. Existing NICs keep theirs.
+
+    ``router`` is as in ``RouteNetwork``; None keeps it. Raises what that raises.
+    """
+
+    network_id: str
+    dns: tuple[str, ...]
+    router: str | None = None
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, REVIEW_LEVEL, "a change of a network's DNS servers")
+        if self.router is not None:
+            routing = RouteNetwork(network_id=self.network_id, router=self.router, by=self.by)
+            routing.decide(transaction)
+        changed = replace(transaction.resource(Network, self.network_id), dns=self.dns)
+        if changed.tenant:
+            return change_named(transaction, "tenant_network", changed, self.by)
+        return change_named(transaction, "network", changed, self.by)
 
 
 def _with_router(transaction: Transaction, network: Network, reference: str) -> Network:

@@ -24,9 +24,11 @@ from controlplane.commands.resources.ovn_networks import (
     OVERLAY_NETWORKS,
     CreateOvnNetwork,
     RouteNetwork,
+    SetNetworkDns,
     largest_mtu,
     mtu_faults,
 )
+from controlplane.commands.transaction import Command
 from controlplane.commands.upgrade import (
     IMAGES_LEVEL,
     REVIEW_LEVEL,
@@ -51,7 +53,7 @@ from controlplane.services.schemas.networks import (
     NewNetwork,
 )
 from controlplane.services.schemas.record_views import view_from
-from controlplane.services.scope import needs_either
+from controlplane.services.scope import authorize, needs_either
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
 from shared.derived.problems import named
@@ -113,23 +115,28 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
 async def change_network(
     context: Context, principal: Principal, reference: str, patch: NetworkPatch
 ) -> NetworkView:
-    """Set the router of an overlay network, or the closed subnets of an outside network.
+    """Change a network's DNS servers, router or closed subnets, and return it.
 
     Raises Forbidden, NotFound, ValidationFailed, InUse, UpgradeUnfinished, and what committing
     raises.
     """
     require_level(context.state, TOPOLOGY_LEVEL, ROUTERS)
     network = find_item(context, principal, NETWORKS, reference).record
+    router = None if patch.router is UNSET else patch.router or ""
+    command: Command[str]
     if patch.closed is not UNSET:
-        await context.execute(_close_command(context, principal, network, patch, patch.closed))
-    elif patch.router is not UNSET:
-        router = patch.router or ""
-        await context.execute(
-            RouteNetwork(network_id=network.id, router=router, by=principal.author)
+        command = _close_command(context, principal, network, patch, patch.closed)
+    elif patch.dns is not UNSET:
+        _check_dns(principal, network, patch.dns)
+        command = SetNetworkDns(
+            network_id=network.id, dns=patch.dns, router=router, by=principal.author
         )
+    elif router is not None:
+        command = RouteNetwork(network_id=network.id, router=router, by=principal.author)
     else:
-        raise ValidationFailed((FieldError("/router", "missing", "is required without closed"),))
-    return _narrowed(context, principal, item_after(context, NETWORKS, network.id))
+        raise ValidationFailed((FieldError("", "missing", "specify router, dns or closed"),))
+    view = item_after(context, NETWORKS, await context.execute(command))
+    return _narrowed(context, principal, view)
 
 
 def _close_command(
@@ -146,9 +153,28 @@ def _close_command(
     faults = list(closed_faults(closed))
     if patch.router is not UNSET:
         faults.append(FieldError("/router", "not_allowed", "cannot be combined with closed"))
+    if patch.dns is not UNSET and patch.dns:
+        faults.append(FieldError("/dns", "not_allowed", "cannot be combined with closed"))
     if faults:
         raise ValidationFailed(tuple(faults))
     return CloseSubnets(network_id=network.id, closed=closed, by=principal.author)
+
+
+def _check_dns(principal: Principal, network: Network, servers: tuple[str, ...]) -> None:
+    if not network.tenant:
+        authorize(principal, NETWORKS.writes)
+    faults = list(_dns_faults(servers, is_overlay=network.ovn is not None))
+    if network.outside is not None and servers:
+        faults.append(FieldError("/dns", "not_allowed", "an outside network has no guests"))
+    if faults:
+        raise ValidationFailed(tuple(faults))
+
+
+def _dns_faults(servers: tuple[str, ...], *, is_overlay: bool) -> Iterator[FieldError]:
+    for index, address in enumerate(map(_address, servers)):
+        if address is None or (is_overlay and address.version != 4):
+            message = f"is not an {'IPv4' if is_overlay else 'IP'} address"
+            yield FieldError(f"/dns/{index}", "bad_format", message)
 
 
 def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
@@ -179,9 +205,7 @@ def _overlay_faults(new: NewNetwork) -> Iterator[FieldError]:
         if getattr(new, name) is not None:
             message = "cannot be combined with overlay: it is derived from the subnet"
             yield FieldError(f"/{name}", "not_allowed", message)
-    for index, text in enumerate(new.dns):
-        if not isinstance(_address(text), ipaddress.IPv4Address):
-            yield FieldError(f"/dns/{index}", "bad_format", "is not an IPv4 address")
+    yield from _dns_faults(new.dns, is_overlay=True)
     if new.subnet is not None and (fault := _overlay_subnet_fault(new.subnet)) is not None:
         yield FieldError("/subnet", *fault)
 
@@ -263,9 +287,7 @@ def _kind(new: NewNetwork) -> Iterator[FieldError]:
     if new.dhcp6 and (new.nat or new.subnet is not None):
         message = "cannot be combined with nat or a subnet: NovaCron assigns those addresses itself"
         yield FieldError("/dhcp6", "not_allowed", message)
-    for index, text in enumerate(new.dns):
-        if _address(text) is None:
-            yield FieldError(f"/dns/{index}", "bad_format", "is not an IP address")
+    yield from _dns_faults(new.dns, is_overlay=False)
 
 
 def _nodes_own(state: ClusterState, new: NewNetwork) -> Iterator[FieldError]:

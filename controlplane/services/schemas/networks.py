@@ -12,6 +12,7 @@ from shared.text.names import Name, Reference
 AddressText = Annotated[
     str, Meta(max_length=49, pattern=r"^[0-9a-fA-F.:]+(/[0-9]{1,3})?$", description="an IP address")
 ]
+DnsServers = Annotated[tuple[AddressText, ...], Meta(max_length=3)]
 # Each becomes a flow for each router on its gateways.
 CLOSED_MAX = 64
 ClosedSubnets = Annotated[tuple[AddressText, ...], Meta(max_length=CLOSED_MAX)]
@@ -42,7 +43,7 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     nat: bool = False
     subnet: AddressText | None = None
     gateway: AddressText | None = None
-    dns: Annotated[tuple[AddressText, ...], Meta(max_length=3)] = ()
+    dns: DnsServers = ()
     first: AddressText | None = None
     last: AddressText | None = None
     guarded: bool = True
@@ -55,12 +56,13 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
 
 
 class NetworkPatch(Struct, frozen=True, kw_only=True):
-    """``router``: the router of an overlay network; null detaches it.
-
-    ``closed`` replaces the closed subnets of an outside network.
+    """``router``: the router of an overlay network; null detaches it. ``dns``: the servers for new
+    NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the closed
+    subnets of an outside network.
     """
 
     router: Reference | UnsetType | None = UNSET
+    dns: DnsServers | UnsetType = UNSET
     closed: ClosedSubnets | UnsetType = UNSET
 
 

@@ -179,6 +179,12 @@ def test_manual_example_is_applied_changed_and_destroyed(terraform: Terraform) -
     assert "This would replace the vm web-1 and lose data" in refusal
     assert "on main.tf line 22" in refusal
     terraform.edit("apache2", "nginx")
+    terraform.edit("novacron_network.shop.name }]", '"shpo" }]')
+    terraform.edit("count  = 3", "count = 3\nallow_stop = true")
+    refusal = terraform.apply("-replace=novacron_vm.web[1]", "-target=novacron_vm.web[1]", status=1)
+    assert "Cannot replace the vm web-2" in refusal
+    assert terraform.ids() == ids
+    terraform.write(MANUAL)
 
     terraform.edit('tier = "web"', 'tier = "shop"')
     terraform.novacron("vm", "rm", "web-3", "--yes")
@@ -186,7 +192,9 @@ def test_manual_example_is_applied_changed_and_destroyed(terraform: Terraform) -
     assert len(ids - terraform.ids()) == 1
     assert terraform.show("vm", "show", "web-1")["labels"] == {"tier": "shop"}
 
-    assert "6 destroyed" in terraform.run("destroy", "-auto-approve")
+    terraform.novacron("vm", "snapshot", "create", "web-1", "nightly")
+    terraform.run("plan", "-destroy", "-out=saved")
+    assert "6 destroyed" in terraform.run("apply", "saved")
     assert terraform.show("vm", "ls")["items"] == []
 
 

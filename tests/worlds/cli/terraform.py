@@ -113,6 +113,11 @@ class Instance:
         response = self.run.check(self.run.provider.plan(request))
         self.replacing = [path.steps[0].attribute for path in response.requires_replace]
         self._planned_private = response.private
+        if self.replacing:
+            request = self._request()
+            request.prior.CopyFrom(self.type.encode(None))
+            request.private = response.private
+            self._planned_private = self.run.check(self.run.provider.plan(request)).private
         return self.type.decode(response.planned)
 
     def is_unchanged(self, **changes: Any) -> bool:
@@ -133,6 +138,12 @@ class Instance:
         self._save(self.run.provider.apply(request))
         assert not list(unknown_paths(self.state))
         return self
+
+    def destroy_as_planned(self) -> None:
+        """Apply a planned deletion, or the first half of a planned replacement."""
+        request = self._request()
+        request.private = self._planned_private
+        self._save(self.run.provider.apply(request))
 
     def destroy(self) -> None:
         self.config = None

@@ -134,6 +134,19 @@ def test_closed_subnets_are_set_shown_and_removed(admin):
     assert "closed" not in admin.does("network set public --no-closed")
 
 
+def test_dns_servers_of_a_network_change_with_or_without_its_router(admin):
+    def settings():
+        seen = json.loads(admin.does("network show app -o json"))
+        return seen["dns"], seen["router"]
+
+    admin.does("network set app --dns 9.9.9.9")
+    assert settings() == (["9.9.9.9"], "edge")
+    assert "--dns ::1: is not an IPv4" in admin.fails(1, "network set app --dns ::1")
+    assert "no guests" in admin.fails(1, "network set public --dns 9.9.9.9")
+    admin.does("network set app --no-dns --no-router")
+    assert settings() == ([], None)
+
+
 def test_routers_and_their_networks_are_shown_and_changed(admin):
     networks = admin.does("network ls")
     assert "outside, uplink wan, VLAN 20" in networks

@@ -1,4 +1,4 @@
-"""Plans are empty unless something differs, and refuse what loses data."""
+"""Plans are empty unless something differs, and refuse what loses data or the API would refuse."""
 
 from __future__ import annotations
 
@@ -14,6 +14,7 @@ from tests.worlds.cli.terraform import SPEC, Failed, Instance, Run, new_vm
 # An unknown value with the refinement "not null".
 REFINED = msgpack.ExtType(12, msgpack.packb({1: False}))
 USER_DATA = {"user_data": "#cloud-config\npassword: guest-secret\n"}
+STOPPED = SPEC | {"power": "stopped"}
 
 
 def test_all_invalid_values_are_reported_at_their_attributes(run: Run) -> None:
@@ -75,6 +76,8 @@ def test_new_nic_needs_a_stop_and_makes_only_the_nics_status_unknown(run: Run) -
 def test_replacing_a_vm_needs_allow_replace(run: Run, name: str, changes: dict) -> None:
     vm = new_vm(run, name, cloud_init=USER_DATA).apply()
     (attribute,) = changes
+    if attribute in ("template", "tenant"):
+        Instance(run, attribute, name=changes[attribute]).plan()
 
     with pytest.raises(Failed, match=f"^{attribute}: This would replace the vm") as failure:
         vm.plan(**changes)
@@ -242,3 +245,98 @@ def test_relative_expiry_is_set_once_and_cancelled_by_its_removal(run: Run) -> N
 
     assert run.api("GET", "/vms/brief")["expiry"] is None
     assert vm.is_unchanged()
+
+
+def with_image(name: object) -> dict:
+    return STOPPED | {"disks": [{"name": "root", "size_gib": 10, "source": {"image": name}}]}
+
+
+def owned_by(run: Run, tenant: str, **config: object) -> Instance:
+    """Return a VM that is older than a rule of its tenant, which it violates."""
+    run.api("POST", "/tenants", {"name": tenant})
+    return new_vm(run, "old", tenant=tenant, spec=STOPPED, allow_replace=True, **config).apply()
+
+
+def require_owner(run: Run, tenant: str) -> None:
+    rule = {"name": tenant, "expression": "'owner' in vm.labels", "message": "Name an owner"}
+    run.api("POST", "/admission-rules", rule | {"of_tenant": tenant, "mode": "deny"})
+
+
+def test_misspelled_reference_fails_the_plan_of_a_creation_and_a_replacement(run: Run) -> None:
+    vm = new_vm(run, "spelled", spec=STOPPED, allow_replace=True).apply()
+
+    with pytest.raises(Failed, match=r"^spec: Cannot replace .* no image 'debain'"):
+        vm.plan(spec=with_image("debain"), cloud_init=USER_DATA)
+    with pytest.raises(Failed, match=r"^spec: Cannot create .* no image 'debain'"):
+        new_vm(run, "new", spec=with_image("debain"), cloud_init=UNKNOWN).plan()
+    with pytest.raises(Failed, match=r"^vm: Cannot create .* no vm 'speled'"):
+        Instance(run, "volume", name="data", size_gib=1, vm="speled").plan()
+
+
+def test_object_that_another_provider_block_creates_first_is_no_error(new_run: Callable) -> None:
+    vm = new_vm(new_run(), "early", spec=STOPPED, allow_replace=True).apply()
+    Instance(new_run(), "image", name="later", catalog="debian-13").plan()
+
+    vm.plan(spec=with_image("later"), cloud_init=USER_DATA)
+
+    assert "before its replacement is fully tested" in vm.run.warnings[-1]
+
+
+def test_rule_fails_the_plan_also_beside_a_new_or_unknown_object(run: Run) -> None:
+    run.api("POST", "/flavors", {"name": "first", "vcpus": 1, "memory_mib": 64})
+    vm = owned_by(run, "ruled", flavor="first")
+    require_owner(run, "ruled")
+    Instance(run, "flavor", name="second", vcpus=1, memory_mib=64).plan()
+
+    for flavor in ("first", "second", UNKNOWN):
+        with pytest.raises(Failed, match=r"Cannot replace the vm old: .*Name an owner"):
+            vm.plan(cloud_init=USER_DATA, flavor=flavor)
+    for name in ("new", "old"):  # The same run may destroy the VM of that name.
+        with pytest.raises(Failed, match=r"Cannot create the vm: .*Name an owner"):
+            new_vm(run, name, tenant="ruled").plan()
+    vm.plan(labels={"owner": UNKNOWN})
+    assert vm.replacing
+
+
+def test_saved_plan_destroys_nothing_if_its_replacement_is_refused_by_now(run: Run) -> None:
+    vm = owned_by(run, "saved")
+    vm.plan(cloud_init=USER_DATA)
+    require_owner(run, "saved")
+
+    with pytest.raises(Failed, match=r"Name an owner.*Nothing has been destroyed"):
+        vm.destroy_as_planned()
+
+    assert run.api("GET", "/vms/old", tenant="saved")["id"] == vm.state["id"]
+    vm.destroy()
+
+
+def test_network_in_use_changes_its_dns_but_is_not_replaced(run: Run) -> None:
+    settings = {"name": "office", "bridge": "br0", "subnet": "10.9.0.0/24"}
+    network = Instance(run, "network", dns=["10.9.0.2"], **settings).apply()
+    vm = new_vm(run, "user", spec=STOPPED | {"nics": [{"network": "office"}]}).apply()
+
+    network.apply(dns=["10.9.0.53"])
+    assert run.api("GET", "/networks/office")["dns"] == ["10.9.0.53"]
+    with pytest.raises(Failed, match=r"^dns: Cannot change .* not an IP address"):
+        network.plan(dns=["10.9"])
+    with pytest.raises(Failed, match=r"in use: network 'office' is used by VM user"):
+        network.plan(dns=["10.9.0.53"], guarded=False)
+    network.plan(allow_replace=True)
+    with pytest.raises(Failed, match="The vm user goes on using it"):
+        vm.plan()
+
+
+def test_snapshots_stay_unless_the_plan_of_their_volume_destroys_the_vm(new_run: Callable) -> None:
+    first = new_run()
+    vm = new_vm(first, "wiki").apply()
+    volume = Instance(first, "volume", name="pages", size_gib=1, vm="wiki").apply()
+    first.api("POST", "/vms/wiki/snapshots", {"name": "nightly"})
+    vm.config = volume.config = None
+    vm.plan()  # This plan is abandoned.
+
+    volume.run = new_run()
+    with pytest.raises(Failed, match="delete the snapshot first"):
+        volume.destroy()
+
+    assert "nightly" in volume.run.warnings[0]
+    assert first.api("GET", "/vms/wiki/snapshots")["items"]

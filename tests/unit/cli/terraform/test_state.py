@@ -29,13 +29,13 @@ def public(login: dict[str, str], tmp_path_factory: pytest.TempPathFactory) -> s
 
 
 def after_creation(run: Run, fault: Callable[[], None]) -> None:
-    """Call ``fault`` after the API has carried out each POST of a run."""
+    """Call ``fault`` after the API has carried out each POST of a run, except dry runs."""
     transport = run.provider.cluster.transport
     request = transport.request
 
     def send(method, path, **options):
         response = request(method, path, **options)
-        if method == "POST":
+        if method == "POST" and not options.get("query"):
             fault()
         return response
 
@@ -138,6 +138,7 @@ def test_unfinished_creation_is_a_warning_and_is_awaited_later(new_run: NewRun, 
 
 def test_failed_creation_of_a_volume_is_not_tainted_and_can_be_continued(new_run: NewRun) -> None:
     volume = Instance(new_run(), "volume", name="orphan", size_gib=1, vm="missing")
+    new_vm(volume.run, "missing").plan()  # Its creation then fails.
     with pytest.raises(Failed, match="is not in the state"):
         volume.apply()
     assert volume.state is None

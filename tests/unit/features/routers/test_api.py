@@ -384,6 +384,7 @@ async def test_everything_new_waits_for_the_upgrade() -> None:
         *((f"POST {measure.replace('_', '-')}", body) for measure, body in NEW.items()),
         ("PATCH security-groups/default", {"add": ["ping"]}),
         ("PATCH networks/app", {"router": "edge"}),
+        ("PATCH networks/app", {"dns": ["9.9.9.9"]}),
         ("POST networks", {"name": "x", "overlay": True, "router": "edge"}),
         ("PATCH vms/a/nics/app", {"groups": ["default"]}),
         ("POST vms/a/nics", {"network": "app", "groups": ["default"]}),

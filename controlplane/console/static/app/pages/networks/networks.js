@@ -83,7 +83,9 @@ export const NETWORK = {
   more(row) {
     const not = notWritable(row);
     if (row.uplink) return [{ label: "Set closed subnets…", not, run: () => setClosed(row) }];
-    return row.overlay ? [{ label: "Set router…", not, run: () => setRouter(row) }] : [];
+    const router = { label: "Set router…", not, run: () => setRouter(row) };
+    const dns = { label: "Set DNS servers…", not, run: () => setDns(row) };
+    return [...(row.overlay ? [router] : []), ...(row.subnet ? [dns] : [])];
   },
   lost: (row) =>
     `A network can be deleted only if no ${row.uplink ? "router or floating IP uses" : "VM is connected to"} it.${row.overlay ? "" : " The bridges on the nodes are not removed."}`,
@@ -148,6 +150,19 @@ function setClosed({ id, name, closed }) {
     fields: [CLOSED],
     send: (values, key) =>
       send("PATCH", `/networks/${segment(id)}`, { closed: listOf(values.closed) }, { key }),
+  });
+}
+
+/** @param {NetworkView} network */
+function setDns({ id, name, dns }) {
+  const hint = "separated by spaces; existing guests get them only by DHCP in an overlay network";
+  openForm({
+    title: `DNS servers of ${name}`,
+    verb: "Save",
+    values: { dns: dns.join(" ") },
+    fields: [{ name: "dns", label: "DNS servers", hint }],
+    send: (values, key) =>
+      send("PATCH", `/networks/${segment(id)}`, { dns: listOf(values.dns) }, { key }),
   });
 }
 
