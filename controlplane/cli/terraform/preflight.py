@@ -76,6 +76,8 @@ class Preflight:
         self._note_change(fields)
         self._log.add(DESTROYS, view["id"])
         self._check_use(config, old, view)
+        if kind.name == "vm":
+            self._warn_of_attachments(self._cluster.inventory_of(old), view)
         if (inventory := self._inventory(config, is_required=True)) is None:
             self._warn_untested(name, "Its tenant does not exist yet.")
             return None
@@ -151,6 +153,20 @@ class Preflight:
         self._diagnostics.warn(f"The {name} is in use", f"{use}. This works only if {condition}.")
         if config.get("name") == view["name"]:
             self._log.add(STILL_USED, self._kind.name, view["name"])
+
+    def _warn_of_attachments(self, inventory: Inventory, vm: Fields) -> None:
+        names = [
+            f"{kind} {view['name']}"
+            for kind in ("volume", "floating-ip", "standby")
+            for view in inventory.readable(kind)
+            if view["vm"] == vm["id"]
+        ]
+        if names:
+            detail = (
+                f"These lose their VM: {', '.join(names)}. This apply gives the new VM those that "
+                "refer to its id. One that has only its name follows in the next apply."
+            )
+            self._diagnostics.warn(f"The new vm {vm['name']} starts without attachments", detail)
 
     def _warn_of_snapshots(self, old: Private) -> None:
         if self._kind.name != "volume" or old.view is None:

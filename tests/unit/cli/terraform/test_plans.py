@@ -340,3 +340,12 @@ def test_snapshots_stay_unless_the_plan_of_their_volume_destroys_the_vm(new_run:
 
     assert "nightly" in volume.run.warnings[0]
     assert first.api("GET", "/vms/wiki/snapshots")["items"]
+
+
+def test_replacement_of_a_vm_names_the_volume_that_loses_it(run: Run) -> None:
+    vm = new_vm(run, "mail", spec=STOPPED, allow_replace=True).apply()
+    Instance(run, "volume", name="spool", size_gib=1, vm="mail").apply()
+
+    vm.plan(cloud_init=USER_DATA)
+
+    assert "These lose their VM: volume spool." in run.warnings[-1]
