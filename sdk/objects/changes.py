@@ -246,7 +246,8 @@ class _Update:
             for change in self._approved
             if change.path[0] in hidden or self._kind.is_nested_secret(change.path)
         ]
-        approved = ApprovedChanges(self._inventory, self._kind, self._fields, self._approved)
+        fields = self._kind.with_kept_values(self._inventory, self._fields, view)
+        approved = ApprovedChanges(self._inventory, self._kind, fields, self._approved)
         last, conflicts, accepted = None, 0, 0
         while True:
             fields, pending = approved.pending(view, is_untouched=last is None)

@@ -10,6 +10,7 @@ from collections.abc import Collection, Sequence
 from http import HTTPStatus
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from ..errors import ApiError, FieldError
 from .differences import Difference
@@ -17,6 +18,7 @@ from .inventory import Inventory
 from .kind import Kind, Request
 from .references import references
 from .shapes import FieldPath, Fields
+from .vms import NicChange
 
 RULE_VIOLATED = "rule_violated"
 # Another object is in the way, which the same plan may delete or change.
@@ -61,9 +63,18 @@ def try_creation(inventory: Inventory, kind: Kind, fields: Fields, replaces: str
 def try_change(
     inventory: Inventory, kind: Kind, fields: Fields, view: Fields, pending: Sequence[Difference]
 ) -> Verdict:
-    """Test those differences that a PATCH removes. Raises ClientError."""
+    """Test the differences that a PATCH removes, and a VM's new NICs. Raises ClientError."""
     request = kind.dry_run_request(fields, view, pending)
-    return Verdict() if request is None else _try(inventory, request, fields)
+    verdict = Verdict() if request is None else _try(inventory, request, fields)
+    nics = next((change.new for change in pending if isinstance(change.new, NicChange)), None)
+    if nics is None or not nics.added:
+        return verdict
+    # Only a stopped VM takes a NIC, so test them as those of its replacement.
+    spec = {name: view["spec"][name] for name in ("vcpus", "memory_mib")} | {"nics": list(nics)}
+    probe = try_creation(inventory, kind, {"name": view["name"], "spec": spec}, view["id"])
+    added = {("spec", "nics", index) for index in range(len(nics) - len(nics.added), len(nics))}
+    refused = [found for found in probe.objections if found.path[:3] in added]
+    return replace(verdict, objections=[*verdict.objections, *refused])
 
 
 def use_of(inventory: Inventory, kind: Kind, view: Fields) -> str:

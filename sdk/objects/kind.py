@@ -150,6 +150,10 @@ class Kind:
         """Return the secrets that the creation generates and returns once."""
         return tuple(name for name in self.shown_once if not fields.get(name))
 
+    def with_kept_values(self, inventory: Inventory, fields: Fields, view: Fields) -> Fields:
+        """Return the fields with the undeclared values that an update must not lose on its way."""
+        return fields
+
     def next_request(self, fields: Fields, view: Fields, pending: Sequence[Difference]) -> Request:
         """Return a request that removes some of the differences, none of which is a REPLACE."""
         return Request("PATCH", path_of(self.name, view["id"]), self._patch(fields, view, pending))

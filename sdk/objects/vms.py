@@ -141,7 +141,11 @@ class Vm(Kind):
         nics, shape = _nics_of(view), self._shape_at("spec", "nics", 0)
         retained = self._retained_nics(inventory, wanted, nics)
         if not len(wanted) == len(nics) == len(retained):
-            removed = [nic["mac"] or nic["network"] for nic in nics if nic not in retained]
+            moved = self._moved_nics(inventory, wanted, nics, retained)
+            dropped = [nic for nic in nics if nic not in (*retained, *moved.values())]
+            # A NIC that only moves is removed just before it is added again.
+            leaving = dropped or [nic for index, nic in moved.items() if index == len(retained)]
+            removed = [nic["mac"] or nic["network"] for nic in leaving]
             change = NicChange(wanted, removed, wanted[len(retained) :])
             shown = [{"network": nic["network"]} for nic in nics]
             yield _stopping(Difference(("spec", "nics"), shown, change), view)
@@ -158,15 +162,44 @@ class Vm(Kind):
         self, inventory: Inventory, wanted: list[Fields], nics: list[Fields]
     ) -> list[Fields]:
         """Return the NICs that are the first declared ones. New NICs can only be appended."""
-        shape = self._shape_at("spec", "nics", 0)
         retained: list[Fields] = []
         for nic in nics:
-            if len(retained) < len(wanted):
-                declared = wanted[len(retained)]
-                identity = {name: declared[name] for name in _NIC_IDENTITY if declared.get(name)}
-                if not any(differences(identity, nic, shape, inventory)):
-                    retained.append(nic)
+            if len(retained) < len(wanted) and self._is_nic(inventory, wanted, len(retained), nic):
+                retained.append(nic)
         return retained
+
+    def _moved_nics(
+        self, inventory: Inventory, wanted: list[Fields], nics: list[Fields], retained: list[Fields]
+    ) -> dict[int, Fields]:
+        """Return the NICs that stay, but behind a new one, by their declared index."""
+        moved: dict[int, Fields] = {}
+        for index in range(len(retained), len(wanted)):
+            free = (nic for nic in nics if nic not in (*retained, *moved.values()))
+            if found := next((n for n in free if self._is_nic(inventory, wanted, index, n)), None):
+                moved[index] = found
+        return moved
+
+    def _is_nic(self, inventory: Inventory, wanted: list[Fields], index: int, nic: Fields) -> bool:
+        """Return whether a declared NIC means an existing one; one with its address comes first."""
+        shape = self._shape_at("spec", "nics", 0)
+
+        def matches(declared: Fields) -> bool:
+            identity = {name: declared[name] for name in _NIC_IDENTITY if declared.get(name)}
+            return not any(differences(identity, nic, shape, inventory))
+
+        exact = [other for other in wanted if other.get("mac") or other.get("address")]
+        return matches(wanted[index]) and (wanted[index] in exact or not any(map(matches, exact)))
+
+    def with_kept_values(self, inventory: Inventory, fields: Fields, view: Fields) -> Fields:
+        """A NIC that is added again only to keep the order keeps its addresses and its filter."""
+        wanted, nics = list(_declared_nics(inventory, fields) or ()), _nics_of(view)
+        retained = self._retained_nics(inventory, wanted, nics)
+        moved = self._moved_nics(inventory, wanted, nics, retained)
+        for index, nic in moved.items():
+            declared = {name: value for name, value in wanted[index].items() if value is not None}
+            kept = without(nic, "groups", "unfiltered") if _chooses_filter(declared) else nic
+            wanted[index] = {name: value for name, value in kept.items() if value} | declared
+        return fields | {"spec": fields["spec"] | {"nics": wanted}} if moved else fields
 
     def _compare_cds(
         self, inventory: Inventory, wanted: list[Fields] | None, view: Fields

@@ -179,10 +179,9 @@ def test_manual_example_is_applied_changed_and_destroyed(terraform: Terraform) -
     assert "This would replace the vm web-1 and lose data" in refusal
     assert "on main.tf line 22" in refusal
     terraform.edit("apache2", "nginx")
-    terraform.edit("novacron_network.shop.name }]", '"shpo" }]')
-    terraform.edit("count  = 3", "count = 3\nallow_stop = true")
-    refusal = terraform.apply("-replace=novacron_vm.web[1]", "-target=novacron_vm.web[1]", status=1)
-    assert "Cannot replace the vm web-2" in refusal
+    terraform.edit("novacron_image.debian.name", '"debain-13"')
+    terraform.edit("count  = 3", "count = 3\nallow_replace = true")
+    assert "Cannot replace the vm web-" in terraform.apply(status=1)
     assert terraform.ids() == ids
     terraform.write(MANUAL)
 

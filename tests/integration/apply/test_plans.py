@@ -77,11 +77,14 @@ def test_size_that_the_node_lacks_is_refused_before_the_shutdown(web):
     assert status_of(web) == before
 
 
-def test_vm_runs_again_if_its_change_fails_and_no_other_is_stopped(team):
+def test_vm_runs_again_if_its_change_fails_and_no_other_is_stopped(team, monkeypatch):
     team.write(f"{VM}      nics: []\n    ---{VM.replace('web', 'db')}      nics: []\n")
     team.apply()
     before = status_of(team, "db")
     team.edit("nics: []", "nics: [{network: missing}]")
+    assert "vm db: spec.nics[0].network" in team.apply("--stop", "*", status=2)
+    # As if the network had been deleted since the plan.
+    monkeypatch.setattr("controlplane.cli.apply.plan.try_change", lambda *_: Verdict())
 
     output = team.apply("--stop", "*", status=9)
 
@@ -112,6 +115,30 @@ def test_flavor_and_nics_change_in_one_stop(team):
     team.assert_no_drift()
     team.edit("{name: b, overlay: true}", "{name: b, overlay: true, guarded: false}")
     assert "VMs use it" in team.apply("--replace", "b", status=4)
+
+
+@pytest.mark.parametrize(("after", "kept"), [("dbc", {1: 1, 2: 2}), ("cba", {0: 2, 1: 1, 2: 0})])
+def test_nics_behind_a_new_one_keep_their_addresses_and_groups(team, after, kept):
+    def write(networks):
+        nics = ", ".join(f"{{network: {name}}}" for name in networks)
+        team.write(f"{VM.replace('running', 'stopped')}      nics: [{nics}]\n")
+
+    for name in "abcd":
+        team.run("network", "create", name, "--overlay")
+    team.run("security-group", "create", "admin")
+    write("abc")
+    team.apply()
+    team.run("api", "PATCH", "/api/v1/vms/web/nics/b", '{"groups": ["admin"]}')
+    before = team.get("/vms/web/nics")["items"]
+
+    write(after)
+    team.apply()
+
+    nics = team.get("/vms/web/nics")["items"]
+    assert "".join(nic["network"] for nic in nics) == after
+    for new, old in kept.items():
+        assert nics[new] | {"gateway": None} == before[old] | {"gateway": None}
+    team.assert_no_drift()
 
 
 @pytest.mark.parametrize(
