@@ -50,7 +50,8 @@ def create(inventory: Inventory, kind: Kind, fields: Fields, key: str = "") -> C
     """
     if obstacle := kind.creation_obstacle(fields):
         raise ChangeRefused(obstacle)
-    answer = inventory.send("POST", f"/{kind.name}s", kind.creation(fields), key=key)
+    body = kind.with_defaults(inventory, kind.creation(fields))
+    answer = inventory.send("POST", f"/{kind.name}s", body, key=key)
     if "target_kind" in answer:
         return Created(answer["target"], answer["id"])
     return Created(answer["id"], "", {n: answer[n] for n in kind.shown_once if answer.get(n)})

@@ -134,6 +134,10 @@ class Kind:
         """Return the body of the create request; an update sets the other fields."""
         return {name: value for name, value in fields.items() if name in self.api.request.fields}
 
+    def with_defaults(self, inventory: Inventory, body: Fields) -> Fields:
+        """Return a create request with the values in which a declared object differs by default."""
+        return body
+
     def creation_obstacle(self, fields: Fields) -> str:
         """Return why an object cannot be created from its fields alone; empty if it can."""
         return ""

@@ -12,6 +12,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
+from ..errors import ApiError
 from .containers import CONTAINER, ENV, with_declared_image, with_next_image, with_server_values
 from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
@@ -23,6 +24,8 @@ RESTART_LABEL = "novacron.restart"
 POWER: FieldPath = ("spec", "power")
 # A database may need minutes to shut down; after this time the VM is powered off.
 SHUTDOWN_DEADLINE_S = 300
+# Declared volumes are attached once their VM runs: enough for its 16 disks, besides the first.
+HOT_PLUG_PORTS = 15
 _SIZES = ("vcpus", "memory_mib")
 _NEEDS_STOP = frozenset({*_SIZES, "sockets", "hardware", "boot"})
 _BY_ACTION = ("disks", "nics", "cdroms", "power")
@@ -59,6 +62,16 @@ class Vm(Kind):
         spec["disks"] = [disk for disk in spec["disks"] if not disk.get("volume")]
         spec["cdroms"] = [without(drive, "pinned") for drive in spec["cdroms"]]
         return fields
+
+    def with_defaults(self, inventory: Inventory, body: Fields) -> Fields:
+        spec = body.get("spec") or {}
+        try:
+            template = inventory.get("template", body["template"]) if body.get("template") else None
+        except ApiError:
+            return body  # A key that may not read the template leaves the choice to it.
+        if "hot_plug_ports" in spec or value_at(template, ("spec", "hot_plug_ports")) is not None:
+            return body
+        return body | {"spec": spec | {"hot_plug_ports": HOT_PLUG_PORTS}}
 
     def uncompared(self, inventory: Inventory, fields: Fields, view: Fields) -> list[str]:
         names = super().uncompared(inventory, fields, view)
@@ -307,6 +320,18 @@ class NicChange(list[Fields]):
         super().__init__(wanted)
         self.removed = removed
         self.added = added
+
+
+def port_shortage(vm: Fields, volumes: int) -> str:
+    """Return why an existing or declared VM cannot get so many volumes; empty if it can."""
+    spec = vm.get("spec") or {}
+    ports = spec.get("hot_plug_ports")
+    if ports is None or volumes <= ports or spec.get("power") == "stopped":
+        return ""
+    return (
+        f"the running vm {vm['name']} takes at most {ports} more volumes, not {volumes}: raise its "
+        "spec.hot_plug_ports, which applies at its next start"
+    )
 
 
 def _is_stopped(view: Fields) -> bool:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from fnmatch import fnmatchcase
@@ -32,7 +33,7 @@ from sdk.objects.dry_runs import (
 from sdk.objects.references import references
 from sdk.objects.shapes import FieldPath
 from sdk.objects.validation import nearest
-from sdk.objects.vms import POWER
+from sdk.objects.vms import POWER, port_shortage
 from sdk.transport import Transport
 
 # Operations that an interrupted run may have left open.
@@ -115,6 +116,7 @@ class Planner:
         if self._errors:
             raise InvalidFiles(self._errors)
         self._find_open_creations()
+        self._count_attachments()
         return stages
 
     def _key(self, item: Declaration) -> _Key:
@@ -327,6 +329,21 @@ class Planner:
                 known |= {key[2] for key in self._steps if key[1] == kind}
                 hint = nearest(name, known) if known else f"declare the {kind}"
                 self._errors.append(item.error(path, f"names no {kind}: {name}; {hint}"))
+
+    def _count_attachments(self) -> None:
+        counts: Counter[tuple[str, str]] = Counter()
+        for (tenant, kind, _), step in self._steps.items():
+            name = step.declaration.fields.get("vm") if kind == "volume" else None
+            if not name or (step.view and all(d.path != ("vm",) for d in step.differences)):
+                continue
+            counts[tenant, name] += 1
+            declared = self._steps.get((tenant, "vm", name))
+            if declared is not None:
+                vm = declared.view or declared.declaration.fields
+            else:
+                vm = next(iter(step.inventory.named("vm", name)), {})
+            if shortage := port_shortage(vm, counts[tenant, name]):
+                step.warnings.append(shortage)
 
     def _find_open_creations(self) -> None:
         existing = {step.view["id"]: step for step in self._steps.values() if step.view}

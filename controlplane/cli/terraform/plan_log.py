@@ -46,6 +46,11 @@ class PlanLog:
     def has_own(self, *words: str) -> bool:
         return " ".join(words) in self._entries
 
+    def count_own(self, *words: str) -> int:
+        """Return how many entries of this process begin with some words."""
+        with self._mutex:
+            return sum(entry.startswith(" ".join((*words, ""))) for entry in self._entries)
+
     def has(self, *words: str) -> bool:
         """Return whether any provider block of this run has made an entry."""
         logs = self._directory.glob(f"{self._run}.*")

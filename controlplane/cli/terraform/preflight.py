@@ -30,9 +30,10 @@ from sdk.objects.dry_runs import (
 )
 from sdk.objects.references import references
 from sdk.objects.shapes import FieldPath, value_at
+from sdk.objects.vms import port_shortage
 
 # The entries of the plan's log.
-CHANGES, DESTROYS, STILL_USED = "changes", "destroys", "still-used"
+ATTACHES, CHANGES, DESTROYS, STILL_USED = "attaches", "changes", "destroys", "still-used"
 _TARGET_HINT = "To have all of it tested, first apply what it depends on, with -target."
 _NOTHING_DESTROYED = "Nothing has been destroyed."
 
@@ -67,6 +68,7 @@ class Preflight:
             elif objection.code != "name_taken":
                 self._warn(objection)
         self._pass_on(verdict.warnings)
+        self._count_attachment(inventory, fields)
 
     def check_replacement(self, config: Fields, old: Private, view: Fields) -> Successor | None:
         """Return what the apply has to test again before it destroys the old object."""
@@ -128,6 +130,8 @@ class Preflight:
         known = [c for c in change.differences if not any(overlap(c.path, at) for at in unknowns)]
         if view is None or not known:
             return
+        if any(difference.path == ("vm",) for difference in known):
+            self._count_attachment(change.inventory, fields)
         verdict = try_change(change.inventory, kind, fields, view, known)
         for objection in self._final(verdict.objections, fields, self._guesses(config)):
             if objection.code not in CONFLICTS:
@@ -153,6 +157,13 @@ class Preflight:
         self._diagnostics.warn(f"The {name} is in use", f"{use}. This works only if {condition}.")
         if config.get("name") == view["name"]:
             self._log.add(STILL_USED, self._kind.name, view["name"])
+
+    def _count_attachment(self, inventory: Inventory, fields: Fields) -> None:
+        name = fields.get("vm") if self._kind.name == "volume" else None
+        for vm in inventory.named("vm", name) if name else ():
+            self._log.add(ATTACHES, vm["id"], fields.get("name", ""))
+            if shortage := port_shortage(vm, self._log.count_own(ATTACHES, vm["id"])):
+                self._diagnostics.warn("The volume may not be attached", f"{shortage}.", ("vm",))
 
     def _warn_of_attachments(self, inventory: Inventory, vm: Fields) -> None:
         names = [

@@ -22,7 +22,7 @@ def run(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Run]:
 
 
 def test_ten_volumes_of_one_vm_are_created_and_destroyed_in_parallel(run: Run) -> None:
-    new_vm(run, "store", spec=SPEC | {"hot_plug_ports": 10}).apply()
+    new_vm(run, "store").apply()
     volumes = [Instance(run, "volume", name=f"data-{n}", size_gib=1, vm="store") for n in range(10)]
 
     with ThreadPoolExecutor(len(volumes)) as pool:
@@ -31,6 +31,18 @@ def test_ten_volumes_of_one_vm_are_created_and_destroyed_in_parallel(run: Run) -
         list(pool.map(Instance.destroy, volumes))
 
     assert len(run.api("GET", "/vms/store")["spec"]["disks"]) == len(SPEC["disks"])
+
+
+def test_template_chooses_the_ports_and_the_plan_warns_of_too_few(run: Run) -> None:
+    Instance(run, "template", name="narrow", spec={"hot_plug_ports": 1}).apply()
+    new_vm(run, "narrow", template="narrow").apply()
+    run.warnings.clear()
+
+    for name in ("first", "second"):
+        assert run.warnings == []
+        Instance(run, "volume", name=name, size_gib=1, vm="narrow").plan()
+
+    assert "takes at most 1 more volumes, not 2" in run.warnings[0]
 
 
 def test_volume_waits_for_a_migration_but_not_for_a_lasting_refusal(run: Run) -> None:

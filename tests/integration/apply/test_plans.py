@@ -55,6 +55,15 @@ def test_plan_shows_each_field_and_a_dry_run_changes_nothing(team):
     assert team.ids("vm") == {}
 
 
+def test_plan_warns_of_more_volumes_than_a_running_vm_takes(team):
+    team.write(f"{VM}      hot_plug_ports: 1\n")
+    team.write(
+        "volume: [{name: a, size_gib: 1, vm: web}, {name: b, size_gib: 1, vm: web}]", "v.yml"
+    )
+
+    assert team.plan().count("warning: the running vm web takes at most 1") == 1
+
+
 def test_resize_needs_stop_and_starts_the_vm_again(web):
     _, generation, _ = status_of(web)
     web.edit("memory_mib: 512", "memory_mib: 1024", "name: web", "name: web\ndescription: Shop")
