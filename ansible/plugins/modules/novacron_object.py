@@ -29,6 +29,8 @@ options:
     description:
       - The other fields of the API's create request, and those that only a later request can
         set, such as C(protected).
+      - The type of each field decides how its value is read, so V("2") is a number of vCPUs, and
+        V(12) the text of a label. Quote text that YAML would change, such as V(1.10) or V(yes).
       - They are not logged. Diffs show them without secrets.
     type: dict
     default: {}
@@ -122,6 +124,7 @@ try:
     from novacron_client import objects
     from novacron_client.errors import ClientError, ProblemError
     from novacron_client.objects import ChangeRefused, Effect, dry_runs
+    from novacron_client.objects.conversion import converted
     from novacron_client.objects.references import references
     from novacron_client.objects.shapes import pointer_of
     from novacron_client.objects.validation import nearest
@@ -311,6 +314,7 @@ def main():
     kind = objects.KINDS.get(kind_name)
     if kind is None:
         module.fail_json(msg=f"there is no kind {kind_name!r}; {nearest(kind_name, objects.KINDS)}")
+    fields = converted(fields, kind.shape)
     module.no_log_values |= _texts({secret: fields.get(secret) for secret in kind.secrets})
     if not name or fields.get(kind.identity, name) != name:
         module.fail_json(msg=f"name must not be empty, or differ from fields.{kind.identity}")

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import re
 from collections.abc import Callable, Iterator, Mapping
 from pathlib import Path
 from typing import Any
@@ -14,6 +13,7 @@ from controlplane.cli.apply.documents import PARSERS, BadSyntax, Plain
 from controlplane.cli.core.errors import CliError, WrongUsage
 from sdk.objects import KINDS, Fields, Kind, Shape
 from sdk.objects.containers import SECRET
+from sdk.objects.conversion import from_text
 from sdk.objects.kind import REFERENCE
 from sdk.objects.shapes import FieldPath, without
 from sdk.objects.validation import field_errors, nearest
@@ -29,9 +29,6 @@ FILE_BYTES_MAX = 8 * MIB
 # More would scroll the first ones away.
 ERRORS_SHOWN_MAX = 200
 _NULLS = frozenset({"", "~", "null", "Null", "NULL"})
-_BOOLEANS = {"true": True, "yes": True, "on": True, "false": False, "no": False, "off": False}
-_INTEGER = re.compile(r"[-+]?(0|[1-9][0-9]{0,17})")
-_NUMBER = re.compile(r"[-+]?[0-9]{1,18}(\.[0-9]*)?")
 _ANY = Shape(type="any")
 _SOURCES = "write {from: env NAME} or {from: file PATH}"
 
@@ -282,10 +279,4 @@ def _lookalike(fields: Fields) -> str:
 def _scalar(value: Any, shape: Shape) -> Any:
     if not isinstance(value, Plain):
         return value
-    if value in _NULLS:
-        return None
-    if shape.type == "boolean":
-        return _BOOLEANS.get(value.lower(), str(value))
-    if shape.type in ("integer", "number") and _INTEGER.fullmatch(value):
-        return int(value)
-    return float(value) if shape.type == "number" and _NUMBER.fullmatch(value) else str(value)
+    return None if value in _NULLS else from_text(value, shape)

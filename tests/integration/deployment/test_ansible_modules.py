@@ -336,7 +336,7 @@ async def test_objects_are_created_once_and_secrets_are_not_logged(
     ansible.install_sdk()
     user_data = "#cloud-config\npassword: swordfish-1\n"
     tasks = [
-        declared("flavor", "small", vcpus=1, memory_mib=256),
+        declared("flavor", "small", vcpus="1", memory_mib=256, description=12),
         declared("user", "ada", password="swordfish-2 is long", description="on call"),
         declared("vm", "web", spec=SPEC, cloud_init={"user_data": user_data}, protected=True),
     ]
