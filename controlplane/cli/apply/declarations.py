@@ -29,6 +29,7 @@ FILE_BYTES_MAX = 8 * MIB
 # More would scroll the first ones away.
 ERRORS_SHOWN_MAX = 200
 _NULLS = frozenset({"", "~", "null", "Null", "NULL"})
+_NO_LIST = object()
 _ANY = Shape(type="any")
 _SOURCES = "write {from: env NAME} or {from: file PATH}"
 
@@ -255,14 +256,28 @@ def _objects_in(value: Any, path: FieldPath) -> Iterator[tuple[FieldPath, Any, A
     elif not isinstance(value, dict):
         if not (isinstance(value, Plain) and value in _NULLS):  # an empty document
             yield path, None, value
-    elif "kind" in value or not all(isinstance(group, list) for group in value.values()):
-        yield path, value.get("kind"), value
     else:
-        for word, group in value.items():
+        yield from _objects_in_mapping(value, path)
+
+
+def _objects_in_mapping(value: Fields, path: FieldPath) -> Iterator[tuple[FieldPath, Any, Any]]:
+    # As in Compose files, such keys hold the anchors that objects share.
+    entries = {key: item for key, item in value.items() if not key.startswith("x-")}
+    has_lists = any(key in KINDS and isinstance(item, list) for key, item in entries.items())
+    is_by_kind = has_lists or all(isinstance(item, list) for item in entries.values())
+    if "kind" in entries or not is_by_kind:
+        yield path, entries.get("kind"), entries
+        return
+    for word, group in entries.items():
+        if isinstance(group, list):
             yield from (((*path, word, at), word, fields) for at, fields in enumerate(group))
+        else:
+            yield (*path, word), word, _NO_LIST
 
 
 def _kind_error(word: Any, fields: Any) -> str:
+    if fields is _NO_LIST:
+        return f"the key {word[:40]!r} has no list of objects; keys that begin with x- are skipped"
     if not isinstance(fields, dict):
         return "is not an object: write its kind, its name and its fields as a mapping"
     if not isinstance(word, str):

@@ -9,7 +9,7 @@ import tomllib
 from collections.abc import Callable, Iterator
 from contextlib import suppress
 from functools import cache, partial
-from typing import Any
+from typing import Any, NamedTuple
 
 import yaml
 from msgspec import Struct
@@ -19,6 +19,8 @@ from shared.text.documents import lookalike
 
 # 2,000 large VMs have a tenth of this. Aliases count with their content, so they cannot multiply.
 VALUES_MAX = 2_000_000
+# Four times the largest file. Each alias of a text is copied into plans and requests.
+CHARACTERS_MAX = 32 * 2**20
 # The deepest valid object has six levels.
 DEPTH_MAX = 32
 _LOADER = getattr(yaml, "CBaseLoader", yaml.BaseLoader)
@@ -123,47 +125,58 @@ class _Sequence(list[Any]):
         self.lines: dict[str | int, int] = {}
 
 
+class _Size(NamedTuple):
+    """An amount of content, in which each alias counts with what it stands for."""
+
+    values: int = 0
+    characters: int = 0
+
+
 class _Builder:
     """Builds values from the events of a YAML parser. It runs no constructor of any tag."""
 
     def __init__(self) -> None:
         self.root = _Sequence()
         self._open: list[_Mapping | _Sequence] = [self.root]
-        self._starts: list[tuple[Any, int]] = []
-        self._anchors: dict[str, tuple[Any, int]] = {}
-        self._count = 0
+        self._starts: list[tuple[Any, _Size]] = []
+        self._anchors: dict[str, tuple[Any, _Size]] = {}
+        self._total = _Size()
 
     def take(self, event: Any) -> None:
         kind = type(event)
         if kind is yaml.ScalarEvent:
-            self._complete(
-                event, event.value if event.style or event.tag else Plain(event.value), 1
-            )
+            text = event.value if event.style or event.tag else Plain(event.value)
+            self._complete(event, text, _Size(1, len(text)))
         elif kind in (yaml.MappingStartEvent, yaml.SequenceStartEvent):
             if len(self._open) > DEPTH_MAX:
                 raise BadSyntax(_line(event), f"has more than {DEPTH_MAX} nested levels")
             self._open.append(_Mapping() if kind is yaml.MappingStartEvent else _Sequence())
-            self._starts.append((event, self._count))
+            self._starts.append((event, self._total))
         elif kind in (yaml.MappingEndEvent, yaml.SequenceEndEvent):
-            start, count = self._starts.pop()
-            size, self._count = self._count - count + 1, count
+            start, before = self._starts.pop()
+            total, self._total = self._total, before
+            size = _Size(total.values - before.values + 1, total.characters - before.characters)
             self._complete(start, self._open.pop(), size)
         elif kind is yaml.AliasEvent:
             if event.anchor not in self._anchors:
                 raise BadSyntax(_line(event), "has an alias without an anchor: put text in quotes")
             self._add(_line(event), *self._anchors[event.anchor])
 
-    def _complete(self, event: Any, value: Any, size: int) -> None:
+    def _complete(self, event: Any, value: Any, size: _Size) -> None:
         if event.tag not in (None, "tag:yaml.org,2002:str"):
             raise BadSyntax(_line(event), "has a YAML tag (!…), which is not supported")
         if event.anchor:
             self._anchors[event.anchor] = (value, size)
         self._add(_line(event), value, size)
 
-    def _add(self, line: int, value: Any, size: int) -> None:
-        self._count += size
-        if self._count > VALUES_MAX:
+    def _add(self, line: int, value: Any, size: _Size) -> None:
+        total = self._total
+        self._total = total = _Size(total.values + size.values, total.characters + size.characters)
+        if total.values > VALUES_MAX:
             raise BadSyntax(line, f"has more than {VALUES_MAX:,} values")
+        if total.characters > CHARACTERS_MAX:
+            message = f"has more than {CHARACTERS_MAX:,} characters with its aliases expanded"
+            raise BadSyntax(line, f"{message}: shorten the repeated text")
         parent = self._open[-1]
         if isinstance(parent, _Sequence):
             parent.lines[len(parent)] = line

@@ -14,6 +14,8 @@ FLAVOR = {"name": "small", "vcpus": 1, "memory_mib": 512}
 FORMS = {
     "a.yaml": "kind: flavor\nname: small\nvcpus: 1\nmemory_mib: 512\n---\n",
     "a.YML": "flavor:\n- &base {name: small, vcpus: 1, memory_mib: 512}\n",
+    "b.yaml": "x-size: &d {vcpus: 1, memory_mib: 512}\nflavor: [{<<: *d, name: small}]\n",
+    "c.yaml": "x-name: &n small\nkind: flavor\nname: *n\nvcpus: 1\nmemory_mib: 512\n",
     "a.json": json.dumps([{"kind": "flavor", **FLAVOR}], indent="\t"),
     "a.toml": '[[flavor]]\n\tname = "small"\nvcpus = 1\nmemory_mib = 512\n',
 }
@@ -112,6 +114,8 @@ ALIASES = "a0: &a0 [x, x]\n" + "".join(
         ("a.yaml", "kind: vm\nname: {{ name }}\n", "a.yaml:2: has a key that is not text"),
         ("a.yaml", "[" * 5000, "a.yaml:1: .* nest"),
         ("a.yaml", ALIASES, "has more than 2,000,000 values"),
+        ("a.yaml", f"- &a [{'x' * 2**20}]\n" + "- *a\n" * 2000, "a.yaml:33: .* aliases expanded"),
+        ("a.yaml", "vm: []\ndefaults: {}\n", "a.yaml:2: the key 'defaults' has no list"),
         ("a.json", '{"kind": "vm",\n"kind": "vm"}', "a.json:2: has the key 'kind' twice"),
         ("a.json", '{"kind": “vm”}', 'a.json:1: is not JSON: .* write "'),
         ("a.json", "[" * 100_000, "a.json:1: is nested too deeply"),
@@ -119,7 +123,7 @@ ALIASES = "a0: &a0 [x, x]\n" + "".join(
         ("a.toml", "[[vm]]\nname = web\n", "a.toml:2: is not TOML"),
         ("a.yaml", b"name: caf\xe9", "a.yaml: "),
     ],
-    ids=range(12),
+    ids=range(14),
 )
 def test_broken_file_is_refused_with_the_cause(errors, name, text, expected):
     (found,) = errors({name: text})
