@@ -23,7 +23,8 @@ MAX_RESULTS = 20
 _TOPICS = "title topics"
 _TIERS = ("title", _TOPICS, "heading", "title topics heading body")
 # Tiers added by folder: guides come before runbooks, and design decisions come last.
-_PENALTIES = {"runbooks": 1.5, "decisions": len(_TIERS)}
+# So do the pages of Terraform's resources, whose titles would match every search for a kind.
+_PENALTIES = {"runbooks": 1.5, "decisions": len(_TIERS), "terraform-resources": len(_TIERS)}
 _STOP_WORDS = re.compile("a|an|the|to|of|in|for|do|does|i|my|is|can|how|what|why|enable|configure")
 # A word; `disk_missing` and `cloud-init` are searched as phrases.
 _WORD = re.compile(r"[^\W_]+(?:[-_./][^\W_]+)*")

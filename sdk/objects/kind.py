@@ -21,6 +21,8 @@ from .shapes import ApiKind, FieldPath, Fields, Shape, projected, set_at, value_
 from .validation import InvalidField, field_errors
 
 REFERENCE = Shape(type="string", nullable=True, limits={"minLength": 1, "maxLength": 63})
+IN_PLACE = "Changes in place."
+REPLACES = "A change replaces the object."
 
 
 class Request(Struct, frozen=True):
@@ -52,6 +54,8 @@ class Kind:
     secret_paths: ClassVar[tuple[FieldPath, ...]] = ()
     # Fields that an action sets.
     action_fields: ClassVar[dict[str, Shape]] = {}
+    # What a change does, where the patch does not tell; by the start of a path without indexes.
+    change_notes: ClassVar[dict[str, str]] = {}
 
     def __init__(self, api: ApiKind) -> None:
         self.api = api
@@ -124,6 +128,16 @@ class Kind:
         if ENV in self.secret_paths:
             live = with_env_values(live, fields, previous)
         return list(self._compare(inventory, fields, live, view))
+
+    def change_note(self, path: FieldPath) -> str:
+        """Return in words the effects that ``compare`` can find for a field."""
+        names = [part for part in path if isinstance(part, str)]
+        starts = (".".join(names[:end]) for end in range(len(names), 0, -1))
+        if note := next(filter(None, map(self.change_notes.get, starts)), ""):
+            return note
+        if not self._is_mutable(path):
+            return REPLACES
+        return "A lower number deletes the oldest ones." if path[0] == "keep" else IN_PLACE
 
     def uncompared(self, inventory: Inventory, fields: Fields, view: Fields) -> list[str]:
         """Return the declared fields that the API does not return."""

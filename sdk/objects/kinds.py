@@ -13,7 +13,7 @@ from ..errors import ApiError
 from .containers import ENV
 from .differences import Difference, Effect
 from .inventory import Inventory, path_of
-from .kind import REFERENCE, Kind, Request
+from .kind import REFERENCE, REPLACES, Kind, Request
 from .monitors import plain_monitors
 from .shapes import FieldPath, Fields, Shape, load_api_kinds, value_at, without
 from .validation import InvalidField
@@ -22,7 +22,10 @@ from .vms import Vm
 _ROLE = Shape(
     type="object",
     required=("role",),
-    fields={"role": Shape(type="string"), "tenant": REFERENCE},
+    fields={
+        "role": Shape(type="string", meaning="The name of the role."),
+        "tenant": replace(REFERENCE, meaning="The tenant in which the role counts."),
+    },
     description="A role in a tenant or, without one, in the whole cluster.",
 )
 # A firewall rule whose peer is a security group.
@@ -77,7 +80,11 @@ class Image(Kind):
 class Volume(Kind):
     holds_data = True
     action_fields: ClassVar = {
-        "vm": replace(REFERENCE, description="The VM that the volume is attached to.")
+        "vm": replace(REFERENCE, meaning="The VM that the volume is attached to.")
+    }
+    change_notes: ClassVar = {
+        "size_gib": "Grows in place while attached. Any other change replaces the volume.",
+        "pool": "Moves in place while attached. Otherwise a change replaces the volume.",
     }
 
     def _compare(
@@ -163,7 +170,9 @@ class Tenant(Kind):
 class Account(Kind):
     """A user or a service account."""
 
-    action_fields: ClassVar = {"roles": Shape(type="array", item=_ROLE)}
+    action_fields: ClassVar = {
+        "roles": Shape(type="array", item=_ROLE, meaning="All roles of the account.")
+    }
 
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
         roles = [{"role": role["role"], "tenant": role["tenant_name"]} for role in view["roles"]]
@@ -288,6 +297,7 @@ class PriceList(Kind):
 
 class Standby(Kind):
     holds_data = True
+    change_notes: ClassVar = {"labels": "A change deletes the copies of VMs that no longer match."}
 
     def _compare(
         self, inventory: Inventory, fields: Fields, live: Fields, view: Fields
@@ -308,6 +318,7 @@ class Standby(Kind):
 
 class IdentityProvider(Kind):
     holds_data = True  # Logins, trusts and the roles of its groups are deleted with it.
+    change_notes: ClassVar = {"issuer": REPLACES}
 
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
         live: Fields = view | (view["setup"] or {})
@@ -351,6 +362,10 @@ class VmGroup(Kind):
     holds_data = True
     _VERSION = ("template", "image", "cloud_init")
     _UPDATE = "a rolling update replaces all members"
+    change_notes: ClassVar = {
+        **dict.fromkeys(_VERSION, "A change replaces all members by a rolling update."),
+        **dict.fromkeys(("count", "scaling.max"), "A lower number deletes members."),
+    }
 
     def _live(self, inventory: Inventory, view: Fields) -> Fields:
         version = view["versions"][-1]

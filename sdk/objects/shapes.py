@@ -17,13 +17,15 @@ FieldPath = tuple[str | int, ...]
 class Shape(Struct, frozen=True, kw_only=True):
     """The type of a value. An ``object`` has ``fields``; an ``array`` and a ``map`` have ``item``.
 
-    ``limits`` are keywords of JSON Schema. ``default`` is None if there is none.
+    ``limits`` are keywords of JSON Schema. ``default`` is None if there is none. ``meaning``
+    explains a field of a request to users; ``description`` is that of its type.
     """
 
     type: Literal["string", "integer", "number", "boolean", "array", "map", "object", "any"]
     nullable: bool = False
     default: Any = None
     description: str = ""
+    meaning: str = ""
     choices: tuple[Any, ...] = ()
     limits: dict[str, Any] = {}
     required: tuple[str, ...] = ()

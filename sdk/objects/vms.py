@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import zip_longest
-from typing import Any
+from typing import Any, ClassVar
 
 from msgspec.structs import replace
 
@@ -16,7 +16,7 @@ from ..errors import ApiError
 from .containers import CONTAINER, ENV, with_declared_image, with_next_image, with_server_values
 from .differences import Difference, Effect, differences
 from .inventory import Inventory, path_of
-from .kind import Kind, Request
+from .kind import IN_PLACE, Kind, Request
 from .shapes import ApiKind, FieldPath, Fields, Shape, value_at, without
 from .validation import parse_time
 
@@ -31,6 +31,7 @@ _NEEDS_STOP = frozenset({*_SIZES, "sockets", "hardware", "boot"})
 _BY_ACTION = ("disks", "nics", "cdroms", "power")
 _NIC_IDENTITY = ("network", "mac", "address", "slot")
 _NEXT_START = "applies at the next start"
+_STOPS = "A change stops the VM."
 _STOP_REASON = "changes only while the VM is stopped"
 
 
@@ -38,6 +39,21 @@ class Vm(Kind):
     holds_data = True
     more_secrets = ("cloud_init",)
     secret_paths = (ENV,)
+    change_notes: ClassVar = {
+        "flavor": "Another size stops the VM.",
+        "spec.power": "Any value but `running` stops the VM.",
+        "spec.container": "Applies at the next start, but replaces a VM that has no container.",
+        "spec.hardware.tpm": "Adding it stops the VM. Removing it replaces the VM.",
+        "spec.disks": "Another set of disks, or another source, replaces the VM.",
+        "spec.disks.size_gib": "Grows in place. A smaller size replaces the VM.",
+        "spec.disks.source.image": (
+            "A change replaces the VM; a container image changes at the next start."
+        ),
+        "spec.nics": _STOPS,
+        "spec.cdroms": "Changes in place. One more drive stops the VM.",
+        **dict.fromkeys(("spec.disks.pool", "spec.disks.limits"), IN_PLACE),
+        **dict.fromkeys(("spec.nics.groups", "spec.nics.unfiltered"), IN_PLACE),
+    }
 
     def __init__(self, api: ApiKind) -> None:
         super().__init__(api)
@@ -72,6 +88,10 @@ class Vm(Kind):
         if "hot_plug_ports" in spec or value_at(template, ("spec", "hot_plug_ports")) is not None:
             return body
         return body | {"spec": spec | {"hot_plug_ports": HOT_PLUG_PORTS}}
+
+    def change_note(self, path: FieldPath) -> str:
+        note = super().change_note(path)
+        return _STOPS if note == IN_PLACE and _NEEDS_STOP.intersection(path[1:2]) else note
 
     def uncompared(self, inventory: Inventory, fields: Fields, view: Fields) -> list[str]:
         names = super().uncompared(inventory, fields, view)

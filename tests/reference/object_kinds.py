@@ -15,6 +15,8 @@ from controlplane.api.route import BASE, Route
 from controlplane.api.schema import Schema, components, input_components
 from controlplane.registry import ROUTES
 from controlplane.services.schemas.requests import DryRunQuery
+from controlplane.services.schemas.views import VmView
+from tests.reference.field_meanings import add_meanings
 
 # An import is a job with an end; its result is a VM. A cloud's limits guard against automation.
 NOT_OBJECTS = frozenset({"cells", "clouds", "imports"})
@@ -42,14 +44,21 @@ def _kinds() -> Iterator[dict[str, Any]]:
         assert create.view is not None
         # The answer to a creation may add a secret to the view.
         view = create.view if issubclass(create.view, view) else view
+        request = _shape_of(create.body, input_components)
+        changes = None if patch is None else _shape_of(patch.body, input_components)
+        # The types of a VM's view explain its spec, for templates too.
+        explaining = VmView if collection == "templates" else view
+        others = [changes or {}, _shape_of(explaining, input_components)]
+        add_meanings(collection.removesuffix("s"), request, others)
+        add_meanings(collection.removesuffix("s"), changes or {}, [], request.get("fields", ()))
         yield {
             "name": collection.removesuffix("s"),
             "secrets": sorted(create.secrets),
             "dry_runs": [
                 r.method for r in (create, patch, item["DELETE"]) if r and _has_dry_run(r)
             ],
-            "request": _shape_of(create.body, input_components),
-            "patch": None if patch is None else _shape_of(patch.body, input_components),
+            "request": request,
+            "patch": changes,
             "view": _shape_of(view, components),
         }
 

@@ -17,6 +17,7 @@ from tests.reference import (
     runbooks,
     sdk_methods,
     sdk_views,
+    terraform_resources,
 )
 from tests.source_tree import ROOT
 
@@ -33,6 +34,7 @@ PAGES: dict[str, Callable[[], str]] = {
     "docs/metrics.md": metrics.render,
     "docs/runbooks/README.md": runbooks.render,
     "sdk/objects/kinds.json": object_kinds.render,
+    **terraform_resources.pages(),
 }
 
 

@@ -9,6 +9,7 @@ import msgpack
 import msgspec
 
 from controlplane.cli.terraform import plugin_pb2 as pb
+from controlplane.cli.terraform.descriptions import description
 from controlplane.cli.terraform.values import from_json
 from sdk.objects import Kind
 from sdk.objects.shapes import FieldPath, Fields, Shape, without
@@ -38,12 +39,16 @@ def _text(description: str) -> Shape:
 # Arguments that only the provider reads.
 OPTIONS = {
     "allow_replace": Shape(
-        type="boolean", description="Allow changes that delete the object's data."
+        type="boolean",
+        description="Allow a loss of the object's data, and its replacement while it is in use.",
     ),
     "allow_stop": Shape(type="boolean", description="Allow changes that shut the VM down."),
     "timeouts": Shape(
         type="object",
-        fields=dict.fromkeys(("create", "update", "delete"), _TEXT),
+        fields={
+            verb: _text(f"The time to {verb} it. Default: `30m`.")
+            for verb in ("create", "update", "delete")
+        },
         description="How long to wait, such as 90s, 30m or 2h.",
     ),
 }
@@ -84,6 +89,7 @@ class ResourceType:
             else:
                 use = "computed" if name in (*self.read_only, PENDING) else "defaulted"
             attribute = _attribute(self._renamed.get(name, name), shape, use)
+            self._describe(attribute, (name,), shape)
             attribute.sensitive = name in self._sensitive
             attributes.append(attribute)
         for path in self.kind.secret_paths:
@@ -93,6 +99,12 @@ class ResourceType:
                 siblings = attribute.nested.attributes
             attribute.sensitive = True
         return pb.Schema(block={"attributes": attributes})
+
+    def _describe(self, attribute: pb.Attribute, path: FieldPath, shape: Shape) -> None:
+        attribute.description = description(self.kind, path, shape)
+        element, within = (shape.item, (*path, 0)) if shape.item else (shape, path)
+        for inner in attribute.nested.attributes:
+            self._describe(inner, (*within, inner.name), element.fields[inner.name])
 
     def data_schema(self) -> pb.Schema:
         uses = {self.kind.identity: "required", "tenant": "defaulted"}

@@ -9,8 +9,9 @@ import pytest
 
 from controlplane.cli.apply.declarations import read_declarations
 from controlplane.cli.terraform.values import UNKNOWN, from_json, to_json
-from sdk.objects import KINDS, Inventory
+from sdk.objects import KINDS, Effect, Inventory
 from sdk.objects.dry_runs import try_creation
+from sdk.objects.kind import REPLACES
 from tests.worlds.cli.terraform import Instance, Run
 from tests.worlds.integration.declared import Team, simulated_cluster
 
@@ -90,6 +91,21 @@ def test_no_object_is_in_the_way_of_its_own_replacement(applied, login, tmp_path
 
         assert try_creation(inventory, item.kind, item.fields).objections, item.title
         assert not try_creation(inventory, item.kind, item.fields, view["id"]).objections
+    transport.close()
+
+
+def test_reference_names_every_stop_loss_and_replacement(applied, login, tmp_path):
+    transport = Run(login | {"HOME": str(tmp_path)}).provider.cluster.transport
+    words = {Effect.STOP: "stop", Effect.SHRINK: "deletes", Effect.REPLACE: "replaces"}
+    for item in read_declarations(FILE, SECRETS):
+        kind, inventory = item.kind, Inventory(transport, item.tenant)
+        view = kind.find(inventory, item.fields)
+        others = to_json(UNKNOWN, kind.shape, kind.describe(inventory, view))
+        for change in kind.compare(inventory, others, view):
+            if kind.shape.at(*change.path).type != "object":
+                note = kind.change_note(change.path)
+                assert words.get(change.effect, "") in note, (kind.name, change.path)
+                assert change.effect is Effect.REPLACE or note != REPLACES, (kind.name, change.path)
     transport.close()
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import os
 import random
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 
 import pytest
@@ -113,3 +114,19 @@ def test_install_says_what_a_cli_configuration_lacks(cli: Cli, tmp_path: Path, n
 def test_provider_refuses_to_run_without_terraform(cli: Cli) -> None:
     assert cli.run("terraform", "provider") == 1
     assert "novacron terraform install" in cli.stderr
+
+
+def test_arguments_are_described_with_their_default_and_the_effect_of_a_change() -> None:
+    def texts(attributes: Iterable[pb.Attribute], prefix: str) -> Iterator[tuple[str, str]]:
+        for attribute in (found for found in attributes if found.required or found.optional):
+            yield prefix + attribute.name, attribute.description
+            yield from texts(attribute.nested.attributes, f"{prefix}{attribute.name}.")
+
+    resources = schema_of(KINDS).resources.items()
+    found = dict(pair for name, of in resources for pair in texts(of.block.attributes, f"{name}."))
+
+    assert [name for name, text in found.items() if not text] == []
+    assert found["novacron_vm.spec.vcpus"] == (
+        "The number of virtual CPUs. From 1 to 256. A change stops the VM."
+    )
+    assert found["novacron_vm.spec.display"].endswith("`true`. A change replaces the object.")
