@@ -17,10 +17,14 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.api.rate_limits import RateClass
-from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.general_dry_runs import (
+    NAMED_KINDS,
+    assume_deleted,
+    kind_named,
+    run_until_effect,
+)
 from controlplane.services.public_urls import AskedName
-from controlplane.services.resources.dry_runs import assume_deleted, kind_named, run_until_effect
 from controlplane.services.resources.named_resources import get_item
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.batches import BatchOrder
@@ -39,8 +43,6 @@ from controlplane.services.scope import AskedTenant, permission_of
 from controlplane.telemetry.exporter import Metrics
 
 BASE = "/api/v1"
-# Their use cases reach other systems through ports, which the general dry run does not stop.
-_WITH_OUTSIDE_EFFECTS = frozenset({"cell", "cloud", "import", "vault"})
 
 
 class Call(Struct, frozen=True):
@@ -181,7 +183,7 @@ def with_dry_run(route: Route) -> Route:
     """Add ``dry_run`` to a route that creates anything, or changes or deletes a named resource."""
     collection, *rest = route.path.removeprefix(f"{BASE}/").split("/")
     kind = collection.removesuffix("s")
-    is_named = kind in RESOURCES.values() and kind not in _WITH_OUTSIDE_EFFECTS
+    is_named = kind in NAMED_KINDS
     is_general = route.query is NoQuery and route.changes
     if route.method in ("PATCH", "DELETE") and is_named and len(rest) == 1 and is_general:
         handler = _change_handler(route.handler, kind)

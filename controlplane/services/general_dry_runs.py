@@ -13,6 +13,7 @@ from typing import Any, NoReturn
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Command
+from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import Context, Principal
 from controlplane.services.dry_run import DryRun
 from controlplane.services.extensions import Extensions
@@ -20,6 +21,9 @@ from controlplane.services.resources.named_resources import ResourceKind, find_i
 from controlplane.services.schemas.requests import CreationQuery, ObjectKind
 from controlplane.services.scope import find_any_vm
 from shared.errors import FieldError, NotFound, ValidationFailed
+
+# The use cases of the other kinds reach other systems through ports, which are not stopped here.
+NAMED_KINDS = frozenset(RESOURCES.values()) - {"cell", "cloud", "import", "vault"}
 
 
 class _Stopped(Exception):
