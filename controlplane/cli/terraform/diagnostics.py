@@ -29,6 +29,10 @@ class Diagnostics:
     def has_errors(self) -> bool:
         return any(item.severity == pb.Diagnostic.ERROR for item in self.items)
 
+    @property
+    def warnings(self) -> list[pb.Diagnostic]:
+        return [item for item in self.items if item.severity == pb.Diagnostic.WARNING]
+
     def error(self, summary: str, detail: str, path: FieldPath = ()) -> None:
         self._add(pb.Diagnostic.ERROR, summary, detail, path)
 

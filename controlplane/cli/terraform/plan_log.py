@@ -7,12 +7,11 @@ own, so the entries are also written to a file, which the other processes of the
 from __future__ import annotations
 
 import os
-import secrets
 import threading
-import time
 from collections.abc import Mapping
 from contextlib import suppress
 from pathlib import Path
+from random import Random
 
 # Longer than a saved plan stays usable.
 RETENTION_S = 7 * 86400
@@ -23,10 +22,10 @@ _START_TIME = 19
 class PlanLog:
     """An entry is some words. ``id`` names this log, also for the apply of a saved plan."""
 
-    def __init__(self, environ: Mapping[str, str]) -> None:
+    def __init__(self, environ: Mapping[str, str], rng: Random) -> None:
         self._directory = Path(environ.get("TF_DATA_DIR") or ".terraform") / "novacron-plans"
         self._run = _run_id()
-        self.id = f"{self._run}.{secrets.token_hex(8)}"
+        self.id = f"{self._run}.{rng.getrandbits(64):x}"
         self._entries: set[str] = set()
         self._mutex = threading.Lock()
 
@@ -64,8 +63,9 @@ class PlanLog:
             return False
 
     def _delete_old_logs(self) -> None:
+        now_s = (self._directory / self.id).stat().st_mtime
         for log in self._directory.iterdir():
-            if log.stat().st_mtime < time.time() - RETENTION_S:
+            if log.stat().st_mtime < now_s - RETENTION_S:
                 log.unlink()
 
 

@@ -177,7 +177,7 @@ class Preflight:
                 f"These lose their VM: {', '.join(names)}. This apply gives the new VM those that "
                 "refer to its id. One that has only its name follows in the next apply."
             )
-            self._diagnostics.warn(f"The new vm {vm['name']} starts without attachments", detail)
+            self._diagnostics.warn(f"The replacement detaches the vm {vm['name']}", detail)
 
     def _warn_of_snapshots(self, old: Private) -> None:
         if self._kind.name != "volume" or old.view is None:

@@ -32,7 +32,7 @@ class Provider:
     def __init__(self, invocation: Invocation, kinds: Mapping[str, Kind] = KINDS) -> None:
         self.stopping = threading.Event()
         self.journal = CreationJournal(invocation.environ)
-        self.plan_log = PlanLog(invocation.environ)
+        self.plan_log = PlanLog(invocation.environ, invocation.rng)
         self.types = {resource.name: resource for resource in map(ResourceType, kinds.values())}
         self._invocation = invocation
         self._cluster: Cluster | None = None
@@ -117,6 +117,11 @@ class Provider:
                 planned, replacing = change.plan()
                 if not (replacing or diagnostics.has_errors):
                     self._preflight(resource, diagnostics).check_update(change, config)
+                elif change.view is not None and not diagnostics.has_errors:
+                    # Of its second call for a replacement, Terraform shows only the errors.
+                    found = Diagnostics(resource)
+                    self._preflight(resource, found).check_replacement(config, private, change.view)
+                    diagnostics.items += found.warnings
                 approval = None if replacing or planned == prior else change.approval()
                 planned_private = replace(private, view=change.view, approval=approval).encode()
         return pb.PlanResponse(

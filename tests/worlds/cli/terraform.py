@@ -38,7 +38,7 @@ class Run:
     """One run of Terraform with its provider process."""
 
     def __init__(self, environ: dict[str, str], **settings: Any) -> None:
-        self.provider = Provider(Invocation(environ, Terminal(), random.Random(1)))
+        self.provider = Provider(Invocation(environ, Terminal(), random.Random()))
         self.warnings: list[str] = []
         self.check(
             self.provider.configure(
@@ -117,7 +117,9 @@ class Instance:
             request = self._request()
             request.prior.CopyFrom(self.type.encode(None))
             request.private = response.private
+            shown = len(self.run.warnings)
             self._planned_private = self.run.check(self.run.provider.plan(request)).private
+            del self.run.warnings[shown:]  # Terraform drops those of this call.
         return self.type.decode(response.planned)
 
     def is_unchanged(self, **changes: Any) -> bool:
