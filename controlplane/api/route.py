@@ -16,14 +16,14 @@ from typing import Any, get_args, get_origin, get_type_hints
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.api.rate_limits import RateClass
-from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.general_dry_runs import (
+from controlplane.api.dry_runs import (
     NAMED_KINDS,
     assume_deleted,
     kind_named,
     run_until_effect,
 )
+from controlplane.api.rate_limits import RateClass
+from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.public_urls import AskedName
 from controlplane.services.resources.named_resources import get_item
 from controlplane.services.revisions import cluster_revision

@@ -12,8 +12,6 @@ from typing import Any, NoReturn
 
 from msgspec.structs import replace
 
-from controlplane.commands.transaction import Command
-from controlplane.record_kinds import RESOURCES
 from controlplane.services.context import Context, Principal
 from controlplane.services.dry_run import DryRun
 from controlplane.services.extensions import Extensions
@@ -22,8 +20,10 @@ from controlplane.services.schemas.requests import CreationQuery, ObjectKind
 from controlplane.services.scope import find_any_vm
 from shared.errors import FieldError, NotFound, ValidationFailed
 
-# The use cases of the other kinds reach other systems through ports, which are not stopped here.
-NAMED_KINDS = frozenset(RESOURCES.values()) - {"cell", "cloud", "import", "vault"}
+# Their use cases reach other systems through ports, which are not stopped here.
+_WITH_OUTSIDE_EFFECTS = {"cell", "cloud", "import", "vault"}
+_NO_RESOURCES = {"alert", "node", "operation", "vm"}
+NAMED_KINDS = {kind.value for kind in ObjectKind} - _WITH_OUTSIDE_EFFECTS - _NO_RESOURCES
 
 
 class _Stopped(Exception):
@@ -31,7 +31,7 @@ class _Stopped(Exception):
 
 
 class _StoppingDryRun(DryRun):
-    async def __call__(self, command: Command[Any]) -> NoReturn:
+    async def __call__(self, command: Any) -> NoReturn:
         self.decide(command)
         raise _Stopped
 
