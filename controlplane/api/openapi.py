@@ -259,8 +259,11 @@ def _success(route: Route) -> Schema:
 def _done_at_once(route: Route) -> Schema:
     """Return the answer 200 of an asynchronous write: the finished operation, or a plan."""
     if route.status == 201 and route.plans:
-        plan = _json({"$ref": _VIEWS.format(name=_name(route.plan_view))})
-        return {"200": {"description": "The plan (dry_run)", "content": plan}}
+        plan: Schema = {"$ref": _VIEWS.format(name=_name(route.plan_view))}
+        if route.general_dry_run and route.view is not None:
+            # openapi-generator decodes every success, also the 201, as the lowest status.
+            plan = {"oneOf": [{"$ref": _VIEWS.format(name=_name(route.view))}, plan]}
+        return {"200": {"description": "The plan (dry_run)", "content": _json(plan)}}
     if route.status != 202:
         return {}
     views = [_VIEWS.format(name=_name(OperationView))]

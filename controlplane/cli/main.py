@@ -44,7 +44,7 @@ COMMANDS: dict[str, tuple[str, str, str]] = {
     "node": ("node.commands", "node", "Add, drain, fence and inspect nodes."),
     "pool": ("resources.pool", "pool", "Manage storage pools: directories and Ceph RBD."),
     "volume": ("resources.volume", "volume", "Create volumes and attach them to VMs."),
-    "network": ("network.commands", "network", "Create and delete networks for VMs."),
+    "network": ("network.commands", "network", "Create, change and delete networks for VMs."),
     "security-group": ("network.security_group", "security_group", "Manage firewall rules of VMs."),
     "vm-group": (
         "resources.vm_group",
