@@ -131,6 +131,7 @@ class NetworksResource(Resource):
         mtu: int | UnsetType | None = UNSET,
         uplink: str | UnsetType | None = UNSET,
         router: str | UnsetType | None = UNSET,
+        closed: Sequence[str] | UnsetType = UNSET,
         replaces: str | None = None,
     ) -> PlanView:
         """Return what ``create`` would do, and change nothing.
@@ -145,7 +146,8 @@ class NetworksResource(Resource):
         and ``mtu`` (by default the largest that fits through the tunnels of all nodes), and a
         ``router``. ``uplink``: an outside network, to which only routers attach, behind the
         nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and
-        takes ``vlan`` and ``gateway`` (by default the subnet's first address).
+        takes ``vlan`` and ``gateway`` (by default the subnet's first address). VMs behind its
+        routers cannot connect to the ``closed`` IPv4 subnets and addresses.
 
         ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
 
@@ -171,6 +173,7 @@ class NetworksResource(Resource):
                 "mtu": mtu,
                 "uplink": uplink,
                 "router": router,
+                "closed": closed,
             },
         ).decode(PlanView)
 
@@ -179,12 +182,14 @@ class NetworksResource(Resource):
         network: str,
         *,
         router: str | UnsetType | None = UNSET,
+        dns: Sequence[str] | UnsetType = UNSET,
         closed: Sequence[str] | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> NetworkView:
-        """Set the router of an overlay network, or the closed subnets of an outside one.
+        """Change a network's DNS servers, router or closed subnets.
 
-        ``router``: the router of an overlay network; null detaches it. ``closed`` replaces the
+        ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
+        new NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the
         closed subnets of an outside network.
 
         ``PATCH /api/v1/networks/{network}``
@@ -193,7 +198,7 @@ class NetworksResource(Resource):
             "PATCH",
             f"/api/v1/networks/{segment(network)}",
             None,
-            {"router": router, "closed": closed},
+            {"router": router, "dns": dns, "closed": closed},
             **options,
         ).decode(NetworkView)
 
@@ -203,11 +208,13 @@ class NetworksResource(Resource):
         *,
         router: str | UnsetType | None = UNSET,
         dns: Sequence[str] | UnsetType = UNSET,
+        closed: Sequence[str] | UnsetType = UNSET,
     ) -> NetworkView:
         """Return what ``update`` would do, and change nothing.
 
         ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
-        new NICs, and for guests that use DHCP in an overlay network.
+        new NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the
+        closed subnets of an outside network.
 
         ``PATCH /api/v1/networks/{network}``
         """
@@ -215,5 +222,5 @@ class NetworksResource(Resource):
             "PATCH",
             f"/api/v1/networks/{segment(network)}",
             {"dry_run": True},
-            {"router": router, "dns": dns},
+            {"router": router, "dns": dns, "closed": closed},
         ).decode(NetworkView)

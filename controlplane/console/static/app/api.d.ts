@@ -4046,11 +4046,13 @@ export interface NetworkList {
 }
 
 /**
- * `router`: the router of an overlay network; null detaches it. `closed` replaces the closed
- * subnets of an outside network.
+ * `router`: the router of an overlay network; null detaches it. `dns`: the servers for new NICs,
+ * and for guests that use DHCP in an overlay network. `closed` replaces the closed subnets of an
+ * outside network.
  */
 export interface NetworkPatchInput {
   router?: string | null;
+  dns?: string[];
   closed?: string[];
 }
 
