@@ -288,11 +288,10 @@ class Planner:
     def _is_expected(self, step: Step, objection: Objection) -> bool:
         """Return whether an earlier step of this plan may remove the cause of an error."""
         item, kind = step.declaration, step.declaration.kind
-        if objection.code == "name_taken" and step.action is Action.CREATE:
-            # Another run has just created it.
-            fresh = Inventory(self._transport, step.inventory.tenant)
-            if kind.find(fresh, item.fields) or fresh.get(kind.name, item.name):
-                return True
+        if objection.code in CONFLICTS and step.action is not Action.UPDATE:
+            found = kind.find(Inventory(self._transport, step.inventory.tenant), item.fields)
+            if found and found["id"] != (step.view or {}).get("id"):
+                return True  # Another run has just created or replaced it.
         if kind.name == "security-group" and objection.code == "not_found":
             # Rules can name groups that the same stage creates.
             groups = (key[2] for key in self._steps if key[1] == "security-group")

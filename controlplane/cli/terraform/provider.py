@@ -146,8 +146,9 @@ class Provider:
         """Terraform plans a replacement as a creation too, with the old object's private data."""
         if self._cluster is None or diagnostics.has_errors:
             return private
-        old, preflight = private and Private.decode(private), self._preflight(resource, diagnostics)
-        if not old or old.view is None:
+        old = Private.decode(private) if private else None
+        preflight = self._preflight(resource, diagnostics)
+        if old is None or old.view is None:
             preflight.check_creation(config)
             return private
         planning.check_deletion(resource, old.view, diagnostics)
