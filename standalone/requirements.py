@@ -43,6 +43,8 @@ USEFUL_PACKAGES = {
     "swtpm-tools": ("swtpm_setup", "VMs with a TPM"),  # depends on swtpm
     "zstd": ("zstd", "container images with zstd layers"),
 }
+# An apt pattern that leaves out what QEMU recommends for a desktop, and removes nothing.
+NO_DESKTOP = """'?not(~i)~n"qemu-system-gui|gstreamer1.0-(libav|plugins-good)"-'"""
 # Proxmox VE brings its own QEMU, and Debian's package replaces that.
 PROXMOX_PACKAGES = ("proxmox-ve", "pve-qemu-kvm")
 _REMOVED = ("not-installed", "config-files")
@@ -83,6 +85,8 @@ def packages(search_path: str) -> Iterator[Finding]:
         if not _has(program, search_path)
     }
     remedy = f"sudo apt install {' '.join([*missing, *useful])}"
+    if "qemu-system-x86" in missing:
+        remedy += f" {NO_DESKTOP}"
     if missing:
         yield failed("packages", f"{', '.join(missing)}: not installed", remedy)
     elif useful:

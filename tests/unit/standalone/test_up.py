@@ -24,6 +24,7 @@ from standalone.layout import Layout
 from standalone.machine import node_name
 from standalone.preparation import CellOptions, prepare
 from standalone.programs import Program, Programs
+from tests.release.package import install_command
 
 RECORD = Record(name="tower", address="192.0.2.7", ports=PortNumbers())
 
@@ -49,6 +50,11 @@ def test_missing_packages_are_one_line_to_install(tmp_path: Path) -> None:
     assert found.verdict is Verdict.FAILED
     assert found.remedy.startswith("sudo apt install qemu-system-x86 etcd-server")
     assert "libvirt" not in found.remedy
+    assert found.remedy.split()[-1] == install_command().split()[-1], "it would bring a desktop"
+
+    (tmp_path / "qemu-system-x86_64").touch()
+    (found,) = requirements.packages(str(tmp_path))
+    assert "qemu" not in found.remedy
 
 
 def test_a_proxmox_host_is_refused_before_anything_is_written(
