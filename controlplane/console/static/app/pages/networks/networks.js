@@ -146,7 +146,7 @@ function setClosed({ id, name, closed }) {
   openForm({
     title: `Closed subnets of ${name}`,
     verb: "Save",
-    values: { closed: closed.join(" ") },
+    values: { closed: closed?.join(" ") ?? "" },
     fields: [CLOSED],
     send: (values, key) =>
       send("PATCH", `/networks/${segment(id)}`, { closed: listOf(values.closed) }, { key }),
