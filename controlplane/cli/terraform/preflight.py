@@ -34,6 +34,8 @@ from sdk.objects.vms import port_shortage
 
 # The entries of the plan's log.
 ATTACHES, CHANGES, DESTROYS, STILL_USED = "attaches", "changes", "destroys", "still-used"
+# An entry of the apply, with a kind and a name.
+CREATED = "created"
 _TARGET_HINT = "To have all of it tested, first apply what it depends on, with -target."
 _NOTHING_DESTROYED = "Nothing has been destroyed."
 
@@ -109,11 +111,16 @@ class Preflight:
 
     def check_successor(self, successor: Successor, object_id: str) -> None:
         """Test a replacement again, just before its first half: a saved plan may be old."""
-        inventory = self._cluster.inventory(successor.tenant)
+        inventory, kind = self._cluster.inventory(successor.tenant), self._kind
+        # With create_before_destroy, the replacement itself has the name and the addresses.
+        if (kind.identity,) in successor.open_paths:
+            may_exist = self._log.count_own(CREATED, kind.name) > 0
+        else:
+            may_exist = self._log.has(CREATED, kind.name, successor.fields.get(kind.identity, ""))
         for found in try_creation(inventory, self._kind, successor.fields, object_id).objections:
             is_open = found.path and any(overlap(found.path, at) for at in successor.open_paths)
-            # With create_before_destroy, the replacement itself is in the way.
-            if not (is_open or found in successor.accepted or found.code == "name_taken"):
+            is_itself = may_exist and found.code in CONFLICTS
+            if not (is_open or is_itself or found in successor.accepted):
                 hint = f" The cluster has changed since the plan. {_NOTHING_DESTROYED}"
                 self._refuse(f"Cannot replace the {self._kind.name}", found, hint)
 

@@ -17,7 +17,7 @@ from controlplane.cli.terraform.diagnostics import Diagnostics
 from controlplane.cli.terraform.journal import CreationJournal
 from controlplane.cli.terraform.plan_log import PlanLog
 from controlplane.cli.terraform.plugin_server import Method
-from controlplane.cli.terraform.preflight import DESTROYS, Preflight
+from controlplane.cli.terraform.preflight import CREATED, DESTROYS, Preflight
 from controlplane.cli.terraform.resources import Resource, Stored
 from controlplane.cli.terraform.schema import ResourceType, provider_schema
 from controlplane.cli.terraform.values import unknown_paths
@@ -166,6 +166,8 @@ class Provider:
             served, result = self._serve(resource, diagnostics), None
             if prior is None:
                 result = served.create(planned, config, self.journal)
+                name = config[resource.kind.identity] or ""
+                self.plan_log.add(CREATED, resource.kind.name, name)
             elif planned is None:
                 plan = Private.decode(private)
                 private = plan.without_plan().encode()

@@ -349,3 +349,26 @@ def test_replacement_of_a_vm_names_the_volume_that_loses_it(run: Run) -> None:
     vm.plan(cloud_init=USER_DATA)
 
     assert "These lose their VM: volume spool." in run.warnings[-1]
+
+
+@pytest.mark.parametrize("is_known", [True, False])
+def test_replacement_that_is_created_first_is_not_in_its_own_way(run: Run, is_known: bool) -> None:
+    blue, green, subnet = ("blue", "green", "10.8.0") if is_known else ("day", "night", "10.7.0")
+    run.api("POST", "/networks", {"name": blue, "bridge": "br0", "subnet": f"{subnet}.0/24"})
+    old, new = (STOPPED | {"nics": [{"network": blue, "address": f"{subnet}.{n}"}]} for n in (5, 6))
+    vm = new_vm(run, blue, spec=old, allow_replace=True).apply()
+    vm.plan(name=green if is_known else UNKNOWN, spec=new, cloud_init=USER_DATA)
+
+    new_vm(run, green, spec=new, cloud_init=USER_DATA).apply()
+    vm.destroy_as_planned()
+
+    assert vm.state is None
+
+
+def test_saved_plan_destroys_nothing_if_the_new_name_has_been_taken(run: Run) -> None:
+    vm = new_vm(run, "renamed", spec=STOPPED, allow_replace=True).apply()
+    vm.plan(name="wanted", cloud_init=USER_DATA)
+    run.api("POST", "/vms", {"name": "wanted", "spec": STOPPED})
+
+    with pytest.raises(Failed, match=r"name_taken.*Nothing has been destroyed"):
+        vm.destroy_as_planned()
