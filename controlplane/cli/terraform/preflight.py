@@ -65,7 +65,7 @@ class Preflight:
             verdict = try_creation(inventory, kind, fields, fields.get(kind.identity, ""))
         found = [*verdict.objections, *self._missing_references(inventory, fields)]
         for objection in self._final(found, fields, self._guesses(config)):
-            if objection.code not in CONFLICTS:
+            if not self._may_be_removed(objection):
                 self._refuse(summary, objection)
             elif objection.code != "name_taken":
                 self._warn(objection)
@@ -141,7 +141,7 @@ class Preflight:
             self._count_attachment(change.inventory, fields)
         verdict = try_change(change.inventory, kind, fields, view, known)
         for objection in self._final(verdict.objections, fields, self._guesses(config)):
-            if objection.code not in CONFLICTS:
+            if not self._may_be_removed(objection):
                 self._refuse(f"Cannot change the {kind.name} {view['name']}", objection)
             elif objection.code != "state_conflict":  # The apply waits for a VM that is busy.
                 self._warn(objection)
@@ -263,6 +263,12 @@ class Preflight:
                 continue
             if not may_go_away(found, kind, fields, pending, awaits_others=awaits):
                 yield found
+
+    def _may_be_removed(self, objection: Objection) -> bool:
+        """Return whether the cause is another object, which the run may change first."""
+        if objection.code == RULE_VIOLATED:
+            return self._log.has(CHANGES, "admission-rule")
+        return objection.code in CONFLICTS
 
     def _refuse(self, summary: str, objection: Objection, hint: str = "") -> None:
         note = self._cluster.release_note if objection.code == "unknown_field" else ""

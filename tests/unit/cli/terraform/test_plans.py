@@ -372,3 +372,16 @@ def test_saved_plan_destroys_nothing_if_the_new_name_has_been_taken(run: Run) ->
 
     with pytest.raises(Failed, match=r"name_taken.*Nothing has been destroyed"):
         vm.destroy_as_planned()
+
+
+def test_rule_that_the_run_changes_first_stops_only_a_replacement(run: Run) -> None:
+    vm = owned_by(run, "relaxed")
+    fields = {"expression": "'owner' in vm.labels", "message": "Name an owner", "mode": "deny"}
+    rule = Instance(run, "admission_rule", name="relaxed", of_tenant="relaxed", **fields).apply()
+    rule.plan(mode="warn")
+
+    new_vm(run, "new", tenant="relaxed").plan()
+
+    assert "Name an owner" in run.warnings[-1]
+    with pytest.raises(Failed, match=r"Cannot replace the vm old: .*Name an owner"):
+        vm.plan(cloud_init=USER_DATA)
