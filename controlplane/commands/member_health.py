@@ -115,12 +115,21 @@ def after_start_request(transaction: Transaction, vm: Vm) -> Vm:
         for other in transaction.members_of(group.id)
     )
     if others >= group.wanted or vm.member.version != group.current.number:
+        check_grace_available(transaction, vm)
+    return vm
+
+
+def check_grace_available(transaction: Transaction, vm: Vm) -> None:
+    """Raise UpgradeUnfinished for an unprotected member that would run without a grace period.
+
+    A start that takes time needs this for every member: its group may add another meanwhile.
+    """
+    if vm.member is not None and not (vm.protected or has_level(transaction, REVIEW_LEVEL)):
         raise UpgradeUnfinished(
-            f"VM group {group.name!r} could delete {vm.name!r} with its disks as soon as it runs, "
-            "and has no grace period until the upgrade is finalized (novacron cluster "
+            f"VM group {vm.member.group_name!r} could delete {vm.name!r} with its disks as soon as "
+            "it runs, and has no grace period until the upgrade is finalized (novacron cluster "
             f"finalize-upgrade): protect the VM first (novacron vm protect {vm.name})"
         )
-    return vm
 
 
 def _is_meant_to_run(vm: Vm) -> bool:

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.expiry import without_expiry
 from controlplane.commands.generation_ids import with_new_generation_id
+from controlplane.commands.member_health import check_grace_available
 from controlplane.commands.operations import delete_unused_seeds, put_vm
 from controlplane.commands.tpm import (
     has_firmware_state,
@@ -53,7 +54,7 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
     that does not know the field. ``uefi_variables`` are the guest's then: it boots its first disk
     by them, so they come back with that one, as does the state of its ``tpm``.
 
-    Returns the operation's id. Raises NotFound, StateConflict.
+    Returns the operation's id. Raises NotFound, StateConflict, UpgradeUnfinished.
     """
 
     source: Source
@@ -70,6 +71,8 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
         transaction.put(without_dead_claim(transaction, transaction.vm(series.vm)))
         vm = changeable(transaction, series.vm)
         self._check(transaction, vm)
+        if self.course.power_on:
+            check_grace_available(transaction, vm)
         change = vm.disks.change + 1
         disks = tuple(
             RestoredDisk(

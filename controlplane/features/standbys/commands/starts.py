@@ -18,6 +18,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.generation_ids import with_new_generation_id
+from controlplane.commands.member_health import check_grace_available
 from controlplane.commands.node.node_off import bound_elsewhere, check_rebind
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.restored import may_lack_copies
@@ -91,6 +92,8 @@ class RequestStandbyStart(Struct, frozen=True, kw_only=True, tag="request_standb
         copy_ref = chosen_copy(vm, transaction.standby_series_of(vm.id), self.copy_id)
         journal = StandbyJournal(series=copy_ref.series.id, copy=copy_ref.copy.id, asked=self.asked)
         _check_start(transaction, vm, journal)
+        if vm.spec.power is Power.STOPPED:
+            check_grace_available(transaction, vm)
         operation = new_saga(
             transaction,
             STANDBY_START,

@@ -25,6 +25,7 @@ from shared.records.volumes import Volume
 from tests.worlds.api.world import BORN, SYSTEM, new_vm
 from tests.worlds.core.archived import TARGET, VAULT
 from tests.worlds.features.api_restores import DISKS, V1, Cell, faults
+from tests.worlds.samples.vm_groups import MEMBERSHIP
 
 
 @pytest.fixture
@@ -184,6 +185,23 @@ async def test_a_running_vm_is_not_restored_over_a_stopped_one_is(cell: Cell) ->
 
     assert operation["target"] == cell.vm_id
     assert [each["disk"] for each in operation["details"]["disks"]] == ["data"]
+
+
+@pytest.mark.parametrize(
+    ("level", "is_protected", "start", "status"),
+    [(6, False, True, 409), (6, True, True, 202), (6, False, False, 202), (7, False, True, 202)],
+)
+async def test_restore_starts_no_group_member_that_would_lack_its_grace_period(
+    cell: Cell, level: int, is_protected: bool, start: bool, status: int
+) -> None:
+    cell.stop()
+    vm = replace(cell.vm(cell.vm_id), member=MEMBERSHIP, protected=is_protected)
+    cell.state.put(vm, cell.state.revision)
+    cell.state.put(replace(cell.state.cluster(), schema_level=level), cell.state.revision)
+
+    answer = await cell.restore(status, into="same-vm", start=start)
+
+    assert ("novacron vm protect" in answer.get("detail", "")) is (status == 409)
 
 
 async def test_a_plan_says_where_a_new_vm_goes_and_changes_nothing(cell: Cell) -> None:

@@ -16,6 +16,7 @@ from controlplane.services.schemas.requests import ObjectKind
 from controlplane.telemetry.standby_coverage import PERIOD, StandbyWatch
 from shared.derived.sharing import pool_id
 from shared.journals.standby_starts import StandbyJournal
+from shared.model import Power
 from shared.parts.node_power import NodeLoss, NodePower, PowerDevice
 from shared.records.identity import Tenant
 from shared.text.standby_text import span, stamp
@@ -29,6 +30,7 @@ from tests.worlds.features.standby_copies import (
     silence,
     vm_named,
 )
+from tests.worlds.samples.vm_groups import MEMBERSHIP
 
 
 def pointers(answer: Any) -> list[str]:
@@ -264,3 +266,23 @@ async def test_vm_starts_from_the_copy_of_a_time_only_once_its_node_is_proven_of
 )
 def test_span_has_its_two_largest_units(seconds: float, words: str) -> None:
     assert span(seconds) == words
+
+
+@pytest.mark.parametrize("power", [Power.STOPPED, Power.RUNNING])
+async def test_stopped_group_member_starts_from_no_copy_without_a_grace_period(
+    power: Power,
+) -> None:
+    world = await world_with("web-1")
+    add_standby(world, "gold", labels=GOLD)
+    keep_copies(world, "web-1", "n2", 100)
+    silence(world, "n1")
+    await call(world, "POST", "nodes/n1/actions/confirm-off")
+    vm = vm_named(world, "web-1")
+    vm = replace(vm, member=MEMBERSHIP, spec=replace(vm.spec, power=power))
+    world.state.put(vm, world.state.revision)
+    world.state.put(replace(world.state.cluster(), schema_level=6), world.state.revision)
+
+    answer = await call(world, "POST", START, {})
+
+    expected = "upgrade_unfinished" if power is Power.STOPPED else None
+    assert answer.get("code") == expected
