@@ -49,7 +49,7 @@ class Verdict(Struct, frozen=True, kw_only=True):
 def try_creation(inventory: Inventory, kind: Kind, fields: Fields, replaces: str = "") -> Verdict:
     """Test a creation as if the object ``replaces`` had been deleted. Raises ClientError."""
     body = {name: value for name, value in fields.items() if name in kind.api.request.fields}
-    request = Request("POST", f"/{kind.name}s", body)
+    request = Request("POST", f"/{kind.name}s", kind.with_defaults(inventory, body))
     verdict = _try(inventory, request, fields, replaces)
     if not replaces or verdict.untested != _TOO_OLD:
         return verdict
