@@ -86,6 +86,27 @@ def test_only_outdated_connections_are_flushed(dumps, flushed):
     assert [gateway.flushes(dump) for dump in dumps][-1] == flushed
 
 
+def test_udp_flows_of_a_removed_backend_are_flushed():
+    match = "metadata=0x3,nw_dst=192.0.2.12,tp_dst=53"
+    program = Gateway().program
+
+    def router(*backends):
+        buckets = ",".join(f"bucket=actions=ct(commit,nat(dst={b}:53))" for b in backends)
+        flow = f"table=15, priority=120,ct_state=+new-rel+trk,udp,{match} actions=group:1"
+        program._ofctl = lambda *call: f"group_id=1,{buckets}" if "dump-groups" in call else flow
+        routers = program.parse_routers(flows())
+        program.add_balancers(routers)
+        return routers["0x3"]
+
+    frontend = "ct_nw_dst=192.0.2.12,ct_tp_dst=53,ct_nw_proto=17"
+    removed = (frontend, f"ct_nw_src={OLD},ct_tp_src=53")
+    assert program.stale_connections(router(OLD, NEW), router(NEW)) == {removed}
+    assert program.stale_connections(router(NEW), router(OLD, NEW)) == set()
+    (without,) = program.parse_routers(flows()).values()
+    assert program.stale_connections(router(OLD), without) == {removed}
+    assert program.stale_connections(without, router(NEW)) == {(frontend, "ct_nw_proto=17")}
+
+
 def test_flush_that_has_failed_is_repeated():
     gateway = Gateway()
     gateway.flushes(flows(OLD))

@@ -34,23 +34,31 @@ _ADMISSION = re.compile(rf"table=8, .*{_PORT},dl_dst=(06:6e:[\w:]+) ")
 _OUTPUT_TABLE = 65
 _NEIGHBOUR = re.compile(rf"table=67, .*arp,reg0=(0x\w+),{_PORT},")
 _DNAT = re.compile(rf"{_PORT},nw_dst=([\d.]+) actions=ct\(commit,.*nat\(dst=([\d.]+)\)")
+_BALANCER = re.compile(r"metadata=(0x\w+),nw_dst=([\d.]+),tp_dst=(\d+) .*group:(\d+)")
+_GROUP = re.compile(r"group_id=(\d+),(.*)")
+_BACKEND = re.compile(r"nat\(dst=([\d.]+):(\d+)\)")
+_UDP = f"ct_nw_proto={socket.IPPROTO_UDP}"
 
 # The fields of a connection's original direction, and of its replies.
 ConnectionFilter = tuple[str, str]
 
 
 class Router(NamedTuple):
-    """``floating`` has each floating IP with its VM's address."""
+    """``floating`` has each floating IP with its VM's address.
+
+    ``balancers`` has the backends of each UDP load balancer, all as filters for connections.
+    """
 
     mac: bytes
     floating: set[tuple[str, str]]
     neighbours: set[bytes]
+    balancers: dict[str, set[str]]
 
 
 def parse_routers(flows: str) -> dict[str, Router]:
     """Return the routers that this node is the active gateway of, by their keys."""
     routers = {
-        key: Router(bytes.fromhex(mac.replace(":", "")), set(), set())
+        key: Router(bytes.fromhex(mac.replace(":", "")), set(), set(), {})
         for key, mac in _ADMISSION.findall(flows)
     }
     for key, floating_ip, vm in _DNAT.findall(flows):
@@ -62,8 +70,22 @@ def parse_routers(flows: str) -> dict[str, Router]:
     return routers
 
 
+def add_balancers(routers: dict[str, Router]) -> None:
+    """Read the backends of the routers' UDP load balancers. Raises OSError."""
+    flows = _ofctl("--no-stats", "dump-flows", BRIDGE, "udp,ct_state=+new+trk") if routers else ""
+    balancers = [found for found in _BALANCER.findall(flows) if found[0] in routers]
+    groups = dict(_GROUP.findall(_ofctl("dump-groups", BRIDGE))) if balancers else {}
+    for key, address, port, group in balancers:
+        if group not in groups:
+            raise OSError("a load balancer has changed while it was read")
+        routers[key].balancers[f"ct_nw_dst={address},ct_tp_dst={port},{_UDP}"] = {
+            f"ct_nw_src={backend},ct_tp_src={target_port}"
+            for backend, target_port in _BACKEND.findall(groups[group])
+        }
+
+
 def stale_connections(before: Router, after: Router) -> set[ConnectionFilter]:
-    """Return the connections whose address translation a change of floating IPs has outdated."""
+    """Return the connections whose address translation a change of a router has outdated."""
     stale = set()
     for floating_ip, vm in before.floating - after.floating:
         stale.add((f"ct_nw_dst={floating_ip}", f"ct_nw_src={vm}"))
@@ -71,7 +93,12 @@ def stale_connections(before: Router, after: Router) -> set[ConnectionFilter]:
     # UDP flows from the router's address would collide with those that peers send to the new one.
     source = socket.inet_ntoa(after.mac[2:])
     for _, vm in after.floating - before.floating:
-        stale.add((f"ct_nw_src={vm},ct_nw_proto={socket.IPPROTO_UDP}", f"ct_nw_dst={source}"))
+        stale.add((f"ct_nw_src={vm},{_UDP}", f"ct_nw_dst={source}"))
+    # OVN flushes these, too, but before the datapath's cache has stopped choosing the backend.
+    for frontend, backends in before.balancers.items():
+        stale |= {(frontend, gone) for gone in backends - after.balancers.get(frontend, set())}
+    # A new load balancer may have lost a backend before it was first read.
+    stale |= {(frontend, _UDP) for frontend in after.balancers.keys() - before.balancers.keys()}
     return stale
 
 
@@ -121,6 +148,7 @@ def main() -> None:
         try:
             flows = _ofctl("--no-stats", "dump-flows", BRIDGE, f"reg14={OUTSIDE_PORT}")
             routers = parse_routers(flows)
+            add_balancers(routers)
             flusher.flush(routers)
             prober.probe(routers)
         except OSError as failure:
