@@ -52,7 +52,8 @@ _DEFAULT_SIZE = 2 ** (32 - _DEFAULT_PREFIX)
 class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_network"):
     """Returns the network's id; a ``subnet`` or ``mtu`` that is None is chosen.
 
-    ``router`` is the name or id of the tenant's router, if any.
+    ``router`` is the name or id of the tenant's router, if any. ``keeps_name``: a dry run tests it
+    as the replacement of a network of this name, whose deletion checks the VM groups.
 
     Raises NameTaken, NotFound, UpgradeUnfinished, ValidationFailed; StateConflict if no node has
     OVN.
@@ -65,6 +66,7 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
     guarded: bool = True
     mtu: int | None = None
     router: str = ""
+    keeps_name: bool = False
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -72,7 +74,8 @@ class CreateOvnNetwork(Struct, frozen=True, kw_only=True, tag="create_ovn_networ
         if self.tenant != DEFAULT_TENANT:
             transaction.resource(Tenant, self.tenant)
         _check_name_free(transaction, self.tenant, self.name)
-        if group := release_from_groups(transaction, self.tenant, (self.name,)):
+        group = release_from_groups(transaction, self.tenant, (self.name,))
+        if group and not self.keeps_name:
             raise NameTaken(
                 f"the VM group {group.name!r} creates its members in an earlier network "
                 f"{self.name!r}: choose another name, or first give the group another template "

@@ -93,7 +93,7 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
         require_level(context.state, REVIEW_LEVEL, CLOSED_SUBNETS)
     if new.overlay:
         require_level(context.state, STORAGE_LEVEL, OVERLAY_NETWORKS)
-        network_id = await context.execute(_overlay(context.state, principal, new))
+        network_id = await context.execute(_overlay(context, principal, new))
     elif new.uplink is not None and NETWORKS.writes in principal.permissions:
         require_level(context.state, TOPOLOGY_LEVEL, OUTSIDE_NETWORKS)
         network_id = await context.execute(
@@ -177,8 +177,10 @@ def _dns_faults(servers: tuple[str, ...], *, is_overlay: bool) -> Iterator[Field
             yield FieldError(f"/dns/{index}", "bad_format", message)
 
 
-def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
+def _overlay(context: Context, principal: Principal, new: NewNetwork) -> CreateOvnNetwork:
     """Return the command for a new overlay network. Raises ValidationFailed."""
+    state = context.state
+    replaced = state.find(Network, replaced_id(context))
     largest = largest_mtu(node.record for node in state.nodes.values())
     faults = [*name_faults(new.name), *_overlay_faults(new), *mtu_faults(new.mtu, largest)]
     if new.router and state.named(Router, new.router, principal.scope.tenant) is None:
@@ -193,6 +195,7 @@ def _overlay(state: ClusterState, principal: Principal, new: NewNetwork) -> Crea
         guarded=new.guarded,
         mtu=new.mtu,
         router=new.router or "",
+        keeps_name=replaced is not None and replaced.name == new.name,
         by=principal.author,
     )
 
