@@ -174,7 +174,7 @@ class Automation:
         for vm in self.own_vms(members=True):
             if vm.protected and (placed := condition(vm, PLACED)) and not placed.status:
                 await self.people.decide(vm.id, Setting.PROTECTED, False)
-        # In its grace period, a member keeps the room that its successor may wait for.
+        # In its grace period, a member holds capacity that its successor may wait for.
         members = [vm for vm in self.own_vms(members=True) if vm.member]
         if any((placed := condition(vm, PLACED)) and not placed.status for vm in members):
             for vm in members:
