@@ -61,6 +61,7 @@ BOUNDED = settings(
     phases=(Phase.explicit, Phase.generate),
     suppress_health_check=list(HealthCheck),
 )
+# With closed enums, so that a response with an undocumented value fails.
 DOCUMENT: dict[str, Any] = msgspec.json.decode(
     to_json(build_document(VERSION, ROUTES, closed_enums=True))
 )
@@ -133,7 +134,8 @@ async def objects(shared_world: World) -> None:
 def test_replica_serves_the_openapi_document(
     module_replica: ReplicaProcess, client: requests.Session
 ) -> None:
-    assert client.get(f"{module_replica.api_url}/openapi.json").json() == DOCUMENT
+    published = msgspec.json.decode(to_json(build_document(VERSION, ROUTES)))
+    assert client.get(f"{module_replica.api_url}/openapi.json").json() == published
 
 
 @ANY.parametrize()  # type: ignore[untyped-decorator]
