@@ -36,7 +36,7 @@ def own_environment() -> Path:
     if prefix == Path(sys.base_prefix) or not packages.is_relative_to(prefix):
         raise CliError(
             f"NovaCron is installed in {packages}, outside a virtual environment",
-            "use the Debian package (sudo apt install ./novacron_*.deb), or a virtual environment",
+            "use the Debian package (see docs/install.md), or a virtual environment",
         )
     if not _is_open(Path(sys.base_prefix)):
         raise CliError(

@@ -97,7 +97,7 @@ def up(
 def missing_extra(error: ModuleNotFoundError, extra: str) -> CliError:
     return CliError(
         f"this installation cannot run a cluster: the Python module {error.name!r} is missing",
-        "install the Debian package: sudo apt install ./novacron_*.deb"
+        "install the Debian package, as docs/install.md describes"
         if extra == "node"
         else f"python3 -m pip install 'novacron[{extra}]'",
     )
