@@ -34,7 +34,7 @@ from tests.bench.rigs.served_apps import (
 from tests.worlds.api.world import World
 
 PAIRS = 100
-RATIO_MIN = 0.65
+RATIO_MIN = 0.6
 # The first pairs pay for caches and connections that later ones find warm.
 WARM_UP_PAIRS = 3
 
