@@ -34,6 +34,8 @@ from sdk.objects.vms import port_shortage
 
 # The entries of the plan's log.
 ATTACHES, CHANGES, DESTROYS, STILL_USED = "attaches", "changes", "destroys", "still-used"
+# With the id of a VM: it is replaced; a volume in its snapshots is destroyed.
+REPLACES, LOSES_VOLUME = "replaces", "loses-volume"
 # An entry of the apply, with a kind and a name.
 CREATED = "created"
 _TARGET_HINT = "To have all of it tested, first apply what it depends on, with -target."
@@ -78,9 +80,9 @@ class Preflight:
         present = kind.describe(self._cluster.inventory_of(old), view) | (old.declared or {})
         fields, guesses = self._known_fields(config, present), self._guesses(config)
         self._note_change(fields)
-        self._log.add(DESTROYS, view["id"])
         self._check_use(config, old, view)
         if kind.name == "vm":
+            self._keep_snapshots(REPLACES, view["id"], view["name"])
             self._warn_of_attachments(self._cluster.inventory_of(old), view)
         if (inventory := self._inventory(config, is_required=True)) is None:
             self._warn_untested(name, "Its tenant does not exist yet.")
@@ -148,12 +150,12 @@ class Preflight:
 
     def check_deletion(self, old: Private, object_id: str) -> None:
         self._log.add(DESTROYS, object_id)
-        self._warn_of_snapshots(old)
+        self._check_snapshots(old)
 
     def _check_use(self, config: Fields, old: Private, view: Fields) -> None:
         """Refuse to replace what is in use; whether its users go too is planned only later."""
         name = f"{self._kind.name} {view['name']}"
-        self._warn_of_snapshots(old)
+        self._check_snapshots(old)
         if not (use := use_of(self._cluster.inventory_of(old), self._kind, view)):
             return
         condition = "its users are destroyed in this run, or move first by create_before_destroy"
@@ -186,15 +188,26 @@ class Preflight:
             )
             self._diagnostics.warn(f"The replacement detaches the vm {vm['name']}", detail)
 
-    def _warn_of_snapshots(self, old: Private) -> None:
+    def _check_snapshots(self, old: Private) -> None:
         if self._kind.name != "volume" or old.view is None:
             return
         if names := snapshots_with(self._cluster.inventory_of(old), old.view):
             detail = (
                 f"Snapshots of the vm {old.view['vm_name']} contain it: {', '.join(names)}. They "
-                "are deleted if this plan destroys that VM too; otherwise delete them first."
+                "are deleted if this plan removes that VM too; otherwise delete them first."
             )
             self._diagnostics.warn(f"The volume {old.view['name']} is in snapshots", detail)
+            self._keep_snapshots(LOSES_VOLUME, old.view["vm"], old.view["vm_name"])
+
+    def _keep_snapshots(self, entry: str, vm_id: str, name: str) -> None:
+        """Refuse the VM's replacement or its volume's deletion, whichever is planned second."""
+        self._log.add(entry, vm_id)
+        if self._log.has_own(REPLACES, vm_id) and self._log.has_own(LOSES_VOLUME, vm_id):
+            self._diagnostics.error(
+                f"Cannot replace the vm {name} and destroy its volume in one run",
+                "The snapshots that contain the volume would be lost even if the replacement is "
+                "then refused. Delete them first, or keep the volume until the VM is replaced.",
+            )
 
     def _inventory(self, config: Fields, *, is_required: bool) -> Inventory | None:
         """Return the inventory of a new object; None if this run may create its tenant."""

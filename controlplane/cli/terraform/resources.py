@@ -158,7 +158,7 @@ class Resource:
         return replace(stored, state=resolve_unknowns(planned, stored.state))
 
     def delete(self, prior: Stored, is_destroyed: Callable[[str], bool]) -> None:
-        """``is_destroyed`` tells by its id whether the plan destroys another object too."""
+        """``is_destroyed`` tells by its id whether the plan destroys an object for good."""
         object_id, limit_s = prior.state["id"], timeout_s(prior.state, "delete")
         if (view := self._cluster.fetch(self._kind, object_id, prior.private)) is None:
             return

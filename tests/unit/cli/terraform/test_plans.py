@@ -385,3 +385,23 @@ def test_rule_that_the_run_changes_first_stops_only_a_replacement(run: Run) -> N
     assert "Name an owner" in run.warnings[-1]
     with pytest.raises(Failed, match=r"Cannot replace the vm old: .*Name an owner"):
         vm.plan(cloud_init=USER_DATA)
+
+
+def test_snapshots_stay_while_the_replacement_of_their_vm_may_be_refused(new_run: Callable) -> None:
+    run = new_run()
+    vm = new_vm(run, "blog", allow_replace=True).apply()
+    volume = Instance(run, "volume", name="posts", size_gib=1, vm="blog").apply()
+    volume.config = None
+    vm.plan(cloud_init=USER_DATA)
+    volume.plan()
+    run.api("POST", "/vms/blog/snapshots", {"name": "nightly"})
+
+    with pytest.raises(Failed, match="delete the snapshot first"):
+        volume.destroy_as_planned()
+    assert run.api("GET", "/vms/blog/snapshots")["items"]
+
+    for first, second in ((vm, volume), (volume, vm)):
+        vm.run = volume.run = new_run()
+        first.plan()
+        with pytest.raises(Failed, match="Cannot replace the vm blog and destroy its volume"):
+            second.plan()
