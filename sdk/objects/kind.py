@@ -121,6 +121,10 @@ class Kind:
         # The view has the id of a referenced object beside its name; either may be declared.
         by_id = (name for name in fields if f"{name}_name" in view and fields[name] == view[name])
         live = live | {name: view[name] for name in by_id}
+        # In a view from before a VM's replacement, its name is that of the old VM.
+        vm, vm_name = fields.get("vm"), view.get("vm_name")
+        if vm and vm_name and vm != vm_name and inventory.name_of("vm", vm) == vm_name:
+            live["vm"] = view["vm"]
         if previous:
             hidden = self.secrets.union(self.uncompared(inventory, fields, view))
             known = {name: previous.get(name) for name in hidden}

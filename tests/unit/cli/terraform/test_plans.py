@@ -351,6 +351,21 @@ def test_replacement_of_a_vm_names_the_volume_that_loses_it(run: Run) -> None:
     assert "These lose their VM: volume spool." in run.warnings[-1]
 
 
+def test_volume_that_names_an_id_follows_a_replacement_of_the_same_name(run: Run) -> None:
+    vm = new_vm(run, "news", spec=STOPPED, allow_replace=True).apply()
+    volume = Instance(run, "volume", name="articles", size_gib=1, vm=vm.state["id"]).apply()
+    vm.plan(cloud_init=USER_DATA)
+    volume.plan(vm=UNKNOWN)
+
+    vm.destroy_as_planned()
+    new_id = new_vm(run, "news", spec=STOPPED, cloud_init=USER_DATA).apply().state["id"]
+    volume.config |= {"vm": new_id}
+    volume.apply_saved_plan()
+
+    assert run.api("GET", "/volumes/articles")["vm"] == new_id
+    assert volume.is_unchanged()
+
+
 @pytest.mark.parametrize("is_known", [True, False])
 def test_replacement_that_is_created_first_is_not_in_its_own_way(run: Run, is_known: bool) -> None:
     blue, green, subnet = ("blue", "green", "10.8.0") if is_known else ("day", "night", "10.7.0")
