@@ -142,7 +142,8 @@ class VmReconciler:
         self._queue = queue
         self._firewalls: FirewallSync | None = None
         self._programs: Programs | None = None
-        self._tap_faults: dict[str, str] = {}
+        # The result of each VM's last check; None if that could not be made.
+        self._tap_faults: dict[str, str | None] = {}
         health.bridges_changed = self._queue_filtered_vms
         self._vm_of_domain: dict[str, str] = {}
         # Log fields of the operation that works on a VM, until its desired state is reached.
@@ -370,12 +371,14 @@ class VmReconciler:
         if desired.adopted or any(port.ovn is None for port in ports):
             generation = desired.generation if repair else None
             fault = await self._hypervisor.check_taps(desired.domain_name, generation, ports)
-            if fault is not None:
-                self._tap_faults[desired.vm_id] = fault
+            self._tap_faults[desired.vm_id] = fault
+        elif desired.vm_id in self._tap_faults:
+            self._tap_faults[desired.vm_id] = ""  # its last NIC on a bridge was removed
 
     def _completed(self, report: VmReport) -> VmReport:
-        if (tap_fault := self._tap_faults.get(report.vm_id)) is not None:
-            report = replace(report, tap_fault=tap_fault)
+        if report.vm_id in self._tap_faults:
+            tap_fault = self._tap_faults[report.vm_id]
+            report = replace(report, tap_fault=tap_fault, taps_unread=tap_fault is None)
         if self._programs is not None:
             report = self._programs.add_to(report)
         if self._firewalls is None:
@@ -427,6 +430,7 @@ class VmReconciler:
                     self._end_operation(desired)
                 return
             if action is Action.MERGE and not await self._actions.merge(desired):
+                await self._check_taps(desired, repair=False)
                 self._reporter.report_state(desired, domain, action)
                 self._queue.add_after(desired.vm_id, DISKS_PERIOD_S)
                 return

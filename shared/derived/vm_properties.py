@@ -45,6 +45,8 @@ OVERLAY_RULES_PENDING = "overlay_rules_pending"
 SETTINGS_KNOWN = "SettingsKnown"
 # This one exists, and is False, while a guest's taps are not in their bridges, or those are down.
 NICS_ATTACHED = "NicsAttached"
+# This one exists, and is False, while a guest's node cannot read its taps.
+NICS_CHECKED = "NicsChecked"
 
 
 def attempt_generation(vm: Vm) -> int:

@@ -235,6 +235,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     program: ProgramStatus | None = None
     # Why the guest's NICs on bridges carry no traffic; empty if they do, None if unknown.
     tap_fault: str | None = None
+    # The last attempt to read its taps has failed.
+    taps_unread: bool = False
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):

@@ -26,7 +26,7 @@ from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import check_generation, find_domain
 from agent.libvirt.node.networks import NodeNetworks, filters_vlans
 from agent.libvirt.node.tap_repair import read_detours, reattach
-from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.errors import HypervisorError
 from shared.parts.attachments import Port
 
 log = logging.getLogger("agent.libvirt.taps")
@@ -107,8 +107,6 @@ class LibvirtTaps:
                 repair = functools.partial(self._repair, name, generation, ports)
                 guest.taps = await self._link.call(self._pool, repair, CALL_TIMEOUT_S)
         except HypervisorError as error:
-            if guest.taps is None and isinstance(error, HypervisorUnavailable):
-                raise
             log.warning("%s: its taps cannot be checked or reattached: %s", name, error)
             failure = f"; the repair failed: {error}"
         if guest.taps is None:

@@ -40,6 +40,7 @@ from shared.derived.vm_properties import (
     CONNECTED,
     HELD_UP,
     NICS_ATTACHED,
+    NICS_CHECKED,
     PLACED,
     condition,
     import_hold,
@@ -244,4 +245,6 @@ def advance_attempt(status: VmStatus, event: AttemptEvent) -> VmStatus:
     status = replace(status, attempt=replace(status.attempt, state=state))
     if state is not AttemptState.ENDED:
         return status
-    return without_condition(without_condition(status, CONNECTED), NICS_ATTACHED)
+    for kind in (CONNECTED, NICS_ATTACHED, NICS_CHECKED):
+        status = without_condition(status, kind)
+    return status

@@ -12,12 +12,15 @@ from shared.derived.vm_properties import (
     BRIDGE_RULES_PENDING,
     FILTERED,
     NICS_ATTACHED,
+    NICS_CHECKED,
     OVERLAY_RULES_PENDING,
     condition,
     filtered_nics,
 )
 from shared.messages.protocol import VmReport
 from shared.model import Condition, ObservedPower, Vm
+
+_UNREAD = "it is unknown whether its guest is connected: its node cannot read its NICs from libvirt"
 
 
 def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
@@ -46,26 +49,24 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
 
 
 def observe_taps(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
-    """Write and return the VM with the condition that its node's report calls for."""
-    fault = report.tap_fault
-    if fault is None:
-        return vm
-    known = condition(vm, NICS_ATTACHED)
-    if not fault and known is not None:
-        status = without_condition(vm.status, NICS_ATTACHED)
-    elif fault and report.power in RUNNING_POWERS and has_level(transaction, REVIEW_LEVEL):
-        noted = Condition(
-            type=NICS_ATTACHED,
-            status=False,
-            reason="nic_disconnected",
-            message=f"its guest is disconnected from its network: {fault}",
-            since=transaction.now if known is None else known.since,
-        )
-        if noted == known:
-            return vm
-        status = with_condition(vm.status, noted)
-    else:
-        return vm
-    vm = replace(vm, status=status)
-    transaction.put(vm)
+    """Write and return the VM with the conditions that its node's report calls for."""
+    fault, status = report.tap_fault, vm.status
+    if fault is not None and condition(vm, NICS_CHECKED) is not None:
+        status = without_condition(status, NICS_CHECKED)
+    if fault == "" and condition(vm, NICS_ATTACHED) is not None:
+        status = without_condition(status, NICS_ATTACHED)
+    is_amiss = report.power in RUNNING_POWERS and (fault or report.taps_unread)
+    if is_amiss and has_level(transaction, REVIEW_LEVEL):
+        kind, reason, message = NICS_CHECKED, "nics_unreadable", _UNREAD
+        if fault:
+            kind, reason = NICS_ATTACHED, "nic_disconnected"
+            message = f"its guest is disconnected from its network: {fault}"
+        known = condition(vm, kind)
+        since = transaction.now if known is None else known.since
+        noted = Condition(type=kind, status=False, reason=reason, message=message, since=since)
+        if noted != known:
+            status = with_condition(status, noted)
+    if status is not vm.status:
+        vm = replace(vm, status=status)
+        transaction.put(vm)
     return vm

@@ -9,6 +9,7 @@ from weakref import WeakKeyDictionary
 from msgspec.structs import replace
 
 from controlplane.commands.identity.key_expiry import KeyEnd, near_ends
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.record_kinds import RESOURCES
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.control_plane import (
@@ -28,7 +29,7 @@ from controlplane.services.checks.operations import check_operation
 from controlplane.services.checks.placement_rules import check_placement_rules
 from controlplane.services.checks.pools import check_pools
 from controlplane.services.checks.proxies import check_keys_at_proxies, check_untrusted_proxies
-from controlplane.services.checks.vms import check_vm, is_as_wanted
+from controlplane.services.checks.vms import check_vm, has_taps, is_as_wanted
 from controlplane.services.cluster.cluster import show_cluster
 from controlplane.services.cluster.settings import SettingsView, get_settings
 from controlplane.services.context import Context, Permission, Principal
@@ -100,10 +101,10 @@ async def _of_scope(context: Context, principal: Principal) -> FindingList:
         now, vms = context.clock.now(), vms_and_nodes(context.state, scope)
         names = _tenant_names(context.state, principal)
         named = list(_with_tenants(context.state, issues, names))
+        knows_taps = has_level(context.state, REVIEW_LEVEL)
+        of_vms = _check_vms(vms, now, names, sees_nodes=sees_cell, knows_taps=knows_taps)
         # In a storm, each of thousands of VMs has a problem.
-        found = await context.offload(
-            lambda: findings_of((*named, *_check_vms(vms, now, names, sees_nodes=sees_cell)))
-        )
+        found = await context.offload(lambda: findings_of((*named, *of_vms)))
         return FindingList(at=now, items=found)
 
     key = (scope.every or scope.tenant, sees_cell, sees_operations)
@@ -130,9 +131,14 @@ def _with_tenants(
 
 
 def _check_vms(
-    vms: Iterable[VmAndNode], now: datetime, names: Mapping[str, str], *, sees_nodes: bool
+    vms: Iterable[VmAndNode],
+    now: datetime,
+    names: Mapping[str, str],
+    *,
+    sees_nodes: bool,
+    knows_taps: bool,
 ) -> Iterator[Issue]:
-    count = well = 0
+    count = well = unchecked = 0
     for vm, node in vms:
         if is_deleted(vm):
             continue
@@ -140,9 +146,18 @@ def _check_vms(
         for issue in found:
             yield replace(issue, tenant_name=names.get(vm.tenant, ""))
         count += 1
-        well += not found and is_as_wanted(vm, node)
-    if well:
+        if not found and is_as_wanted(vm, node):
+            if knows_taps or not has_taps(vm):
+                well += 1
+            else:
+                unchecked += 1
+    if well or unchecked:
         detail = f"{well} of {count} {'is' if well == 1 else 'are'} in the desired state"
+        if unchecked:
+            detail += (
+                f"; the bridged NICs of {counted(unchecked, 'running VM')} are not checked until "
+                "the upgrade is finalized"
+            )
         yield Issue(code=FindingCode.VMS, name="VMs", detail=detail, verdict=FindingVerdict.WELL)
 
 

@@ -20,6 +20,7 @@ from shared.derived.vm_properties import (
     HELD_UP,
     LOCATED,
     NICS_ATTACHED,
+    NICS_CHECKED,
     ON_ITS_NODE,
     OVERLAY_RULES_PENDING,
     PLACED,
@@ -32,6 +33,7 @@ from shared.derived.vm_properties import (
     is_displaced,
     is_job,
     is_watched,
+    ports_of,
 )
 from shared.errors import TpmStateMissing
 from shared.model import AttemptState, Node, ObservedPower, Power, Vm, VmPhase
@@ -40,6 +42,8 @@ from shared.model import AttemptState, Node, ObservedPower, Power, Vm, VmPhase
 START_LIMIT = timedelta(minutes=2)
 # A node connects a guest to overlay networks within seconds, also under a new leader.
 CONNECT_LIMIT = timedelta(seconds=30)
+# A node reads a guest's taps again within 30 s, so a single failure is no finding.
+UNCHECKED_LIMIT = timedelta(minutes=1)
 # Windows 10 and 11 Pro use no more sockets than this; Home uses one.
 WINDOWS_SOCKETS_MAX = 2
 _CODES = {
@@ -49,6 +53,7 @@ _CODES = {
     FILTERED: FindingCode.VM_NOT_FILTERED,
     PLACED: FindingCode.VM_UNPLACED,
     NICS_ATTACHED: FindingCode.VM_NOT_CONNECTED,
+    NICS_CHECKED: FindingCode.VM_FAULT,
     LOCATED: FindingCode.VM_DATA_UNREACHABLE,
     RECOVERED: FindingCode.VM_UNPROVEN,
     SETTINGS_KNOWN: FindingCode.VM_CHANGED_BY_RESTORE,
@@ -65,6 +70,7 @@ _REMEDIES = {
     PLACED: f"novacron vm explain {NAME} shows what each node lacks",
     LOCATED: f"novacron vm show {NAME}",
     NICS_ATTACHED: "repair its bridge, or migrate it; see docs/runbooks/vms-disconnected.md",
+    NICS_CHECKED: "the node retries by itself; the log of its novacron-agent has the cause",
     RECOVERED: f"novacron vm show {NAME}; see docs/disaster-recovery.md",
     SETTINGS_KNOWN: "until then it cannot start or migrate; see docs/containers.md",
     ON_ITS_NODE: f"migrate it back, or novacron vm locate {NAME} NODE; see docs/adoption.md",
@@ -99,6 +105,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, FILTERED, FindingVerdict.FAILED)
     if condition(vm, NICS_ATTACHED) is not None and (is_watched(vm) or not _is_stopped(vm)):
         yield _of_condition(vm, NICS_ATTACHED, FindingVerdict.FAILED)
+    if (unread := condition(vm, NICS_CHECKED)) and now - unread.since > UNCHECKED_LIMIT:
+        yield _of_condition(vm, NICS_CHECKED, FindingVerdict.WARNING)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
     if vm.deleting or is_watched(vm) or is_displaced(vm):
@@ -138,7 +146,15 @@ def is_as_wanted(vm: Vm, node: Node | None) -> bool:
         return True
     is_reported = node is None or node.unreachable_since is None
     wanted = VmPhase.PAUSED if vm.spec.power is Power.PAUSED else VmPhase.RUNNING
-    return is_reported and phase is wanted
+    return is_reported and phase is wanted and condition(vm, NICS_CHECKED) is None
+
+
+def has_taps(vm: Vm) -> bool:
+    """Return whether a VM has a guest that may have NICs on a node's bridges."""
+    if vm.cloud is not None or vm_phase(vm) is VmPhase.STOPPED:
+        return False
+    ports = ports_of(vm.id, vm.spec, vm.ports)
+    return vm.adoption is not None or any(port.ovn is None for port in ports)
 
 
 def _is_well(vm: Vm, node: Node | None) -> bool:

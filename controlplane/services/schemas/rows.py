@@ -19,6 +19,7 @@ from shared.derived.vm_properties import (
     FILTERED,
     LOCATED,
     NICS_ATTACHED,
+    NICS_CHECKED,
     ON_ITS_NODE,
     PLACED,
     SETTINGS_KNOWN,
@@ -37,7 +38,7 @@ from shared.text.names import Labels
 # While one of these is false, the VM is not as its user wants it. A domain that others have changed
 # (``AsRecorded``) runs all the same.
 _HOLDING = frozenset(
-    {PLACED, LOCATED, RECOVERED, ON_ITS_NODE, FILTERED, NICS_ATTACHED, SETTINGS_KNOWN}
+    {PLACED, LOCATED, RECOVERED, ON_ITS_NODE, FILTERED, NICS_ATTACHED, NICS_CHECKED, SETTINGS_KNOWN}
 )
 
 

@@ -260,6 +260,7 @@ REPORT = protocol.VmReport(
     probe=ProbeResult(check=CHECK, failure="no answer", is_conclusive=False),
     program=PROGRAM,
     firewall_fault="iptables has failed",
+    taps_unread=True,
     tap_fault="NIC 52:54:00:00:00:01: bridge br0 is down",
 )
 

@@ -36,6 +36,18 @@ async def test_guest_keeps_running_while_its_bridge_is_reported() -> None:
         assert stopped.tap_fault == ""
 
 
+@pytest.mark.virtual_clock
+async def test_failed_read_replaces_the_last_result(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with node() as it:
+        assert not (await it.wants(spec=SPEC, ports=(PORT,))).taps_unread
+        with monkeypatch.context() as patch:
+            patch.setattr(it.state, "tap_fault", lambda _: None)
+            report = await it.wants(revision=11, spec=SPEC, ports=(PORT,))
+        assert (report.tap_fault, report.taps_unread) == (None, True)
+        report = await it.wants(revision=12, spec=SPEC, ports=(PORT,))
+        assert (report.tap_fault, report.taps_unread) == ("", False)
+
+
 @pytest.mark.parametrize(("bridge", "codes"), [(DETOUR_BRIDGE, []), ("br1", ["nic_moved"])])
 def test_detour_of_a_tap_is_no_change_by_another_tool(bridge: str, codes: list[str]) -> None:
     here = Definition(nics=(DefinedNic(mac=PORT.mac, source=bridge),), vcpus=1, memory_mib=64)

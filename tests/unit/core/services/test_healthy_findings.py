@@ -4,7 +4,8 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.model import NodeState, Power
+from controlplane.commands.upgrade import REVIEW_LEVEL
+from shared.model import NicSpec, NodeState, Power
 from tests.worlds.api.findings import MEMBER, Cell
 from tests.worlds.api.world import new_vm
 
@@ -33,6 +34,25 @@ async def test_vm_on_a_silent_node_is_not_as_wanted() -> None:
     cell.change_node("n1", state=NodeState.SILENT)
 
     assert await detail(cell, "vms") is None
+
+
+async def test_bridged_vm_is_unchecked_but_no_problem_during_an_upgrade() -> None:
+    cell = Cell()
+    cell.change_spec(nics=(NicSpec(network="lan"),))
+    assert await detail(cell, "vms") == "1 of 1 is in the desired state"
+    cluster = cell.state.cluster()
+    assert cluster is not None
+    cell.state.put(replace(cluster, schema_level=REVIEW_LEVEL - 1), cell.state.revision)
+
+    assert [
+        (each["verdict"], each["detail"]) for each in await cell.found() if "vm" in each["code"]
+    ] == [
+        (
+            "well",
+            "0 of 1 are in the desired state; the bridged NICs of 1 running VM are not checked "
+            "until the upgrade is finalized",
+        )
+    ]
 
 
 async def test_etcd_member_that_was_not_asked_is_not_reached() -> None:
