@@ -97,7 +97,7 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
     _start_role_program(node, OVN_RECONNECT, link, str(_RECORD))
     _start_role_program(node, OVN_CONNTRACK, link, "netdev")
     _start_role_program(node, OVN_UPLINKS, link, f"{UPLINK}={GUEST_BRIDGE}")
-    _start_role_program(node, OVN_GATEWAY, link)
+    _start_role_program(node, OVN_GATEWAY, link, "netdev")
     link.wait_for(
         ovn_program(node.name, OVN_UPLINKS),
         lambda: "LOWER_UP" in attempt(*inside, "ip", "link", "show", uplink_port(UPLINK)).stdout,

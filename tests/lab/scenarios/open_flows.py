@@ -11,7 +11,7 @@ import contextlib
 import socket
 import time
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 
 from controlplane.cli.core.client import path_of
 from tests.lab.api import LabApi
@@ -45,8 +45,13 @@ class OpenFlows:
         self._in_guest = in_guest
         self._until = until
 
-    def check_moved_floating_ip(self, floating: str, balanced: str) -> None:
-        """Move web-1's floating IP to web-2, which has none."""
+    def check_moved_floating_ip(
+        self,
+        floating: str,
+        balanced: str,
+        during: Callable[[], AbstractContextManager[None]] = contextlib.nullcontext,
+    ) -> None:
+        """Move web-1's floating IP to web-2, which has none, inside the context ``during``."""
         with ExitStack() as stack:
             old = self._connect(stack, floating, "web-1")
             bystanders = [self._connect(stack, balanced, name) for name in GUESTS]
@@ -60,7 +65,8 @@ class OpenFlows:
             stack.enter_context(self._sending(server, source))
             assert self._receivers() == ["web-1"]
 
-            self._client.patch(path_of("floating-ips", floating), {"vm": "web-2"})
+            with during():
+                self._client.patch(path_of("floating-ips", floating), {"vm": "web-2"})
 
             self._await_receiver("web-2")
             assert not _echoes(old)

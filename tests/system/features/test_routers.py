@@ -12,6 +12,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from tests.lab.faults.ovn_faults import kill
 from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN, UPLINK, LabError
 from tests.lab.outside_host import OUTSIDE_ADDRESS
 from tests.lab.scenarios.open_flows import OpenFlows
@@ -35,6 +36,7 @@ from tests.lab.scenarios.router_cluster import (
     router_cluster,
     until,
 )
+from tests.lab.state import OVN_GATEWAY, ovn_program
 
 pytestmark = pytest.mark.lab
 
@@ -212,10 +214,21 @@ def flows(cluster: RouterCluster) -> Iterator[OpenFlows]:
     cluster.call("PATCH security-groups/web", {"remove": ["udp"], "remove_out": ["udp"]})
 
 
-def test_open_flows_follow_a_floating_ip(cluster: RouterCluster, flows: OpenFlows) -> None:
+@pytest.mark.parametrize("is_stopped", [False, pytest.param(True, marks=pytest.mark.long)])
+def test_open_flows_follow_a_floating_ip(
+    cluster: RouterCluster, flows: OpenFlows, is_stopped: bool
+) -> None:
+    @contextlib.contextmanager
+    def without_gateway_service() -> Iterator[None]:
+        with ExitStack() as undo:
+            kill(cluster.lab, ovn_program(cluster.gateways()[0], OVN_GATEWAY), undo)
+            yield
+            until(lambda: cluster.greeting(WEB_1) == "web-2", "the floating IP to move")
+
     cluster.call(f"PATCH floating-ips/{WEB_2}", {"vm": None})
     try:
-        flows.check_moved_floating_ip(WEB_1, BALANCED)
+        during = without_gateway_service if is_stopped else contextlib.nullcontext
+        flows.check_moved_floating_ip(WEB_1, BALANCED, during)
     finally:
         for address, name in ((WEB_1, "web-1"), (WEB_2, "web-2")):
             cluster.call(f"PATCH floating-ips/{address}", {"vm": name})

@@ -15,6 +15,20 @@ LOST = [
     (f"ct_nw_src={OLD}", f"ct_nw_dst={FLOATING}"),
 ]
 GAINED = [(f"ct_nw_src={NEW},ct_nw_proto=17", "ct_nw_dst=192.0.2.10")]
+ROUTER, CLIENT = "192.0.2.10", "198.51.100.7"
+# The flow by which packets enter the router, which has the zones 5 and 6.
+ENTRY = (
+    " table=65, priority=100,reg15=0x3,metadata=0x1 actions=clone(ct_clear,set_field:0->reg11,"
+    "set_field:0->reg12,set_field:0->reg13,set_field:0x5->reg11,set_field:0x6->reg12,"
+    "set_field:0x3->metadata,set_field:0x2->reg14,resubmit(,8))\n"
+)
+
+
+def tracked(source: str, destination: str, replier: str, replied_to: str, zone: int = 5) -> str:
+    return (
+        f"udp,orig=(src={source},dst={destination},sport=9,dport=53),"
+        f"reply=(src={replier},dst={replied_to},sport=53,dport=9),zone={zone}"
+    )
 
 
 def flows(vm: str = "", *, key: int = 3, is_active: bool = True, hosts: int = 1) -> str:
@@ -40,6 +54,7 @@ class Gateway:
         exec(compile(PROGRAM.read_text(), PROGRAM, "exec"), vars(self.program))
         self.program._ofctl = self._ofctl
         self.program._has_current_flows = lambda: self.is_current
+        self.program._target = str
         self.is_current = self.is_up = True
         self._flusher = self.program.ConnectionFlusher()
         self._prober = self.program.NeighbourProber()
@@ -50,15 +65,22 @@ class Gateway:
         self._flusher.flush(self.program.parse_routers(flows))
         return [arguments[2:] for arguments, _ in self._calls]
 
+    def catches_up(self, flows: str, *connections: str) -> list[tuple[str, ...]]:
+        self.program._run = lambda *_: "".join(f"{line}\n" for line in connections)
+        self._calls.clear()
+        self._flusher.catch_up(self.program.parse_routers(flows), "system")
+        return [arguments[2:] for arguments, _ in self._calls if arguments[0] == "ct-flush"]
+
     def probes(self, flows: str) -> list[str]:
         self._calls.clear()
         self._prober.probe(self.program.parse_routers(flows))
         return [line for _, stdin in self._calls for line in stdin.splitlines()]
 
-    def _ofctl(self, *arguments: str, stdin: str = "") -> None:
+    def _ofctl(self, *arguments: str, stdin: str = "") -> str:
         if not self.is_up:
             raise OSError("br-int is not a bridge or a socket")
         self._calls.append((arguments, stdin))
+        return ENTRY
 
 
 @pytest.mark.parametrize(
@@ -84,6 +106,32 @@ class Gateway:
 def test_only_outdated_connections_are_flushed(dumps, flushed):
     gateway = Gateway()
     assert [gateway.flushes(dump) for dump in dumps][-1] == flushed
+
+
+@pytest.mark.parametrize(
+    ("vm", "connection", "flushed"),
+    [
+        (NEW, tracked(CLIENT, FLOATING, OLD, CLIENT), LOST),
+        (NEW, tracked(OLD, CLIENT, CLIENT, FLOATING, zone=6), LOST),
+        ("", tracked(OLD, CLIENT, CLIENT, FLOATING, zone=6), LOST),
+        (NEW, tracked(NEW, CLIENT, CLIENT, ROUTER, zone=6), GAINED),
+        (NEW, tracked(CLIENT, FLOATING, NEW, CLIENT), []),
+        (NEW, tracked(NEW, CLIENT, CLIENT, FLOATING, zone=6), []),
+        (NEW, tracked(OLD, CLIENT, CLIENT, ROUTER, zone=6), []),
+        (NEW, tracked(CLIENT, FLOATING, FLOATING, CLIENT), []),
+        (NEW, tracked(CLIENT, "192.0.2.12", OLD, CLIENT), []),
+        (NEW, tracked(OLD, CLIENT, CLIENT, "192.0.2.13", zone=7), []),
+    ],
+    ids=[
+        *("moved, inbound", "moved, outbound", "detached", "attached", "current, inbound"),
+        *("current, outbound", "SNAT", "not translated", "load balancer", "other router"),
+    ],
+)
+def test_changes_before_the_start_are_found_in_the_connections(vm, connection, flushed):
+    gateway = Gateway()
+    assert gateway.catches_up(flows(vm), connection) == flushed
+    assert gateway.flushes(flows(vm)) == flushed
+    assert gateway.catches_up(flows(vm), connection) == []
 
 
 def test_udp_flows_of_a_removed_backend_are_flushed():

@@ -1,6 +1,6 @@
 """Corrects what OVN's routers have cached, on the node that is their active gateway.
 
-    ovn_gateway.py
+    ovn_gateway.py DATAPATH_TYPE
 
 OVN never removes the tracked connections of a floating IP, so open flows would stay with a VM that
 has lost the address. It also never asks again for the MAC of an outside host. This program reads
@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import NamedTuple
 
 BRIDGE = "br-int"
-OVN_RUN_DIR = Path("/run/ovn")
+RUN_DIRS = {"ovn-controller": Path("/run/ovn"), "ovs-vswitchd": Path("/run/openvswitch")}
 PERIOD_S = 2.0
 PROBE_PERIOD_S = 10.0
 # ARP requests are broadcasts. With more neighbours, each is probed less often.
@@ -37,6 +37,10 @@ _DNAT = re.compile(rf"{_PORT},nw_dst=([\d.]+) actions=ct\(commit,.*nat\(dst=([\d
 _BALANCER = re.compile(r"metadata=(0x\w+),nw_dst=([\d.]+),tp_dst=(\d+) .*group:(\d+)")
 _GROUP = re.compile(r"group_id=(\d+),(.*)")
 _BACKEND = re.compile(r"nat\(dst=([\d.]+):(\d+)\)")
+# A router tracks connections in two zones, which are set where a packet enters it.
+_ZONES = re.compile(r"(0x\w+)->reg11,set_field:(0x\w+)->reg12,[^()\n]*?(0x\w+)->metadata")
+_ADDRESSES = r"\(src=([\d.]+),dst=([\d.]+)[^)]*\)"
+_CONNECTION = re.compile(rf"orig={_ADDRESSES},reply={_ADDRESSES}.*?,zone=(\d+)")
 _UDP = f"ct_nw_proto={socket.IPPROTO_UDP}"
 
 # The fields of a connection's original direction, and of its replies.
@@ -102,11 +106,37 @@ def stale_connections(before: Router, after: Router) -> set[ConnectionFilter]:
     return stale
 
 
+def tracked_routers(routers: dict[str, Router], datapath: str) -> dict[str, Router]:
+    """Return the routers with the floating IPs that their connections use. Raises OSError."""
+    entries = _ofctl("--no-stats", "dump-flows", BRIDGE, f"table={_OUTPUT_TABLE}")
+    keys = {int(zone, 16): key for *zones, key in _ZONES.findall(entries) for zone in zones}
+    present = {key: dict(router.floating) for key, router in routers.items()}
+    used = {key: set(router.floating) for key, router in routers.items()}
+    connections = _run("ovs-appctl", _target("ovs-vswitchd"), "dpctl/dump-conntrack", datapath)
+    for found in _CONNECTION.finditer(connections):
+        source, destination, replier, replied_to, zone = found.groups()
+        if (key := keys.get(int(zone), "")) in routers:
+            if source != replied_to:
+                used[key].add((replied_to, source))
+            # Other translated destinations belong to load balancers.
+            if destination != replier and destination in present[key]:
+                used[key].add((destination, replier))
+    tracked = {}
+    for key, router in routers.items():
+        own = socket.inet_ntoa(router.mac[2:])
+        # A VM that still uses the router's address counts as not having its floating IP yet.
+        gained = {(ip, vm) for ip, vm in router.floating if (own, vm) in used[key]}
+        floating = {(ip, vm) for ip, vm in used[key] - gained if ip != own}
+        tracked[key] = router._replace(floating=floating)
+    return tracked
+
+
 class ConnectionFlusher:
     def __init__(self) -> None:
         # A router that has left stays here: its connections are still tracked when it returns.
         self._known: dict[str, Router] = {}
         self._flushed_once: set[ConnectionFilter] = set()
+        self._caught_up: set[str] = set()
 
     def flush(self, routers: dict[str, Router]) -> None:
         """Flush stale connections. Raises OSError; the next call then tries again.
@@ -120,6 +150,15 @@ class ConnectionFlusher:
             _ofctl("ct-flush", BRIDGE, original, reply)
         self._known |= routers
         self._flushed_once = stale
+
+    def catch_up(self, routers: dict[str, Router], datapath: str) -> None:
+        """Flush what has become stale before a router was first read. Raises OSError."""
+        new = {key: router for key, router in routers.items() if key not in self._caught_up}
+        for key, before in (tracked_routers(new, datapath) if new else {}).items():
+            for stale in sorted(stale_connections(before, new[key])):
+                _ofctl("ct-flush", BRIDGE, *stale)
+                self._flushed_once.add(stale)
+            self._caught_up.add(key)
 
 
 class NeighbourProber:
@@ -140,7 +179,7 @@ class NeighbourProber:
             _ofctl("bundle", BRIDGE, "-", stdin="".join(lines))
 
 
-def main() -> None:
+def main(datapath_type: str) -> None:
     flusher, prober = ConnectionFlusher(), NeighbourProber()
     logged = ""
     while True:
@@ -151,6 +190,7 @@ def main() -> None:
             add_balancers(routers)
             flusher.flush(routers)
             prober.probe(routers)
+            flusher.catch_up(routers, f"{datapath_type}@ovs-{datapath_type}")
         except OSError as failure:
             error = f"the routers cannot be updated: {failure}"
         if error != logged:
@@ -172,10 +212,14 @@ def _arp_request(key: str, mac: bytes, host: bytes) -> str:
 
 def _has_current_flows() -> bool:
     """Return whether ovn-controller is connected to the leader. Raises OSError."""
+    return _run("ovs-appctl", _target("ovn-controller"), "connection-status").strip() == "connected"
+
+
+def _target(daemon: str) -> str:
+    """Return the option of ovs-appctl that names a daemon's socket. Raises OSError."""
     # ovs-appctl would open the pid file for writing, which the unit does not allow.
-    pid = (OVN_RUN_DIR / "ovn-controller.pid").read_text().strip()
-    target = f"--target={OVN_RUN_DIR}/ovn-controller.{pid}.ctl"
-    return _run("ovs-appctl", target, "connection-status").strip() == "connected"
+    pid = (RUN_DIRS[daemon] / f"{daemon}.pid").read_text().strip()
+    return f"--target={RUN_DIRS[daemon]}/{daemon}.{pid}.ctl"
 
 
 def _ofctl(*arguments: str, stdin: str = "") -> str:
@@ -192,4 +236,4 @@ def _run(program: str, *arguments: str, stdin: str = "") -> str:
 
 
 if __name__ == "__main__":
-    main()
+    main(sys.argv[1])

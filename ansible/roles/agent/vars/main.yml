@@ -35,7 +35,7 @@ agent_ovn_services:
     arguments: "{{ agent_uplinks | dictsort | map('join', '=') | join(' ') }}"
   gateway:
     description: updates the routers' tracked connections and ARP entries
-    arguments: ""
+    arguments: "{{ agent_ovn_datapath }}"
 agent_ovn_program_dir: /usr/local/lib/novacron
 agent_ovn_service_program: "{{ agent_ovn_program_dir }}/ovn_{{ agent_ovn_service }}.py"
 agent_ovn_service_unit: novacron-ovn-{{ agent_ovn_service }}
