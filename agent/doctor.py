@@ -33,6 +33,7 @@ from agent.relay.settings import QEMU_SOCKETS_DIR
 from shared.derived.findings import Finding, Verdict, failed, lines, unchecked, warning, well, worst
 from shared.errors import ConfigInvalid
 from shared.parts.inventory import HugePageFacts
+from shared.parts.ovn import GATEWAY_SERVICE, GATEWAY_SERVICE_REMEDY
 from shared.parts.virtualization import KVM, REMEDIES, KvmFinding
 from shared.runtime.clock import SystemClock
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -266,6 +267,8 @@ def ovn(config: OvnConfig, host: OvnHost) -> Iterator[Finding]:
         findings.append(warning(subject, detail, "apt install ovn-host"))
     detail = f"OVN {release} is running, with tunnels at {host.address} and MTU {host.mtu}"
     yield from findings or [well(subject, detail)]
+    if service_fault := host.gateway_service_fault():
+        yield warning("routers", f"{GATEWAY_SERVICE} {service_fault}", GATEWAY_SERVICE_REMEDY)
     for uplink in host.uplinks():
         if uplink.fault:
             yield failed(f"uplink {uplink.name}", uplink.fault, UPLINK_REMEDY.format(uplink.bridge))

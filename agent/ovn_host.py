@@ -1,7 +1,7 @@
 """Reads the state of Open vSwitch and OVN on this node, without their sockets, which are root's.
 
 Every function blocks, for less than a millisecond unless it says otherwise. A check that cannot be
-made finds no fault.
+made finds no fault in the daemons or the uplinks.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from pathlib import Path
 
 from agent.config import OvnConfig
 from agent.hypervisor.ovn_faults import OvnFault, is_switch_down
-from agent.uplink_host import read_uplink
+from agent.uplink_host import read_gateway_service, read_uplink
 from shared.parts.ovn import INTEGRATION_BRIDGE, OvnFacts, UplinkFacts
 from shared.runtime.local_addresses import device_with
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -37,6 +37,8 @@ _HANGS = {OvnFault.NO_DATABASE: OvnFault.DATABASE_HANGS, OvnFault.NO_SWITCH: Ovn
 CONNTRACK_DIR = Path("/proc/sys/net/netfilter")
 # The gap keeps a table that hovers around the mark from causing a stream of reports.
 _CONNTRACK_HIGH, _CONNTRACK_LOW = 0.8, 0.7
+# A boot, or a restart of the gateway service or of Open vSwitch, is over by then.
+GATEWAY_GRACE_S = 20.0
 
 # Linux's struct flock.
 _FLOCK = struct.Struct("hhqqi4x")
@@ -55,16 +57,22 @@ class OvnHost:
         self.mtu = 0
         self._conntrack_high = False
         self._uplinks: dict[str, UplinkFacts] = {}
+        self._gateway_well_s = time.monotonic()
 
     def read(self) -> tuple[OvnFacts, frozenset[OvnFault]]:
         """Return the facts, and the faults that are yet to be named in them."""
         release, faults = self.release(), self.faults()
+        gateway_fault, now_s = self.gateway_service_fault(), time.monotonic()
+        if not gateway_fault:
+            self._gateway_well_s = now_s
+        has_lasted = now_s - self._gateway_well_s >= GATEWAY_GRACE_S
         facts = OvnFacts(
             release=release,
             address=self.address,
             mtu=self.mtu,
             uplinks=self.uplinks(),
             conntrack_high=self.is_conntrack_high(),
+            gateway_service_fault=gateway_fault if has_lasted else "",
         )
         return facts, faults
 
@@ -115,6 +123,10 @@ class OvnHost:
             except OSError as error:
                 log.debug("uplink %s cannot be inspected: %s", name, error)
         return tuple(facts for _, facts in sorted(self._uplinks.items()))
+
+    def gateway_service_fault(self) -> str:
+        """Return the present fault of the gateway service, which only nodes with uplinks have."""
+        return read_gateway_service(time.time()) if self._config.uplinks else ""
 
     def is_conntrack_high(self) -> bool:
         """Return whether the connection tracking table is nearly full, or last was."""

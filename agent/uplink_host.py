@@ -1,6 +1,7 @@
 """Reads the state of this node's uplinks from sysfs. Every function blocks.
 
-The root unit ``novacron-ovn-uplinks`` connects each uplink's bridge to Open vSwitch.
+The root unit ``novacron-ovn-uplinks`` connects each uplink's bridge to Open vSwitch. Beside it,
+``novacron-ovn-gateway`` serves the routers, and writes a status file after each pass.
 """
 
 from __future__ import annotations
@@ -12,6 +13,9 @@ from pathlib import Path
 from agent.hypervisor.network_names import UPLINK_PORT, uplink_port
 from shared.parts.ovn import UplinkFacts
 
+GATEWAY_STATUS = Path("/run/novacron-ovn-gateway/status")
+# A pass begins every 2 s, and gives up on Open vSwitch after 30 s.
+_STATUS_AGE_MAX_S = 60.0
 _FORWARDING = "3"
 
 
@@ -23,6 +27,19 @@ def read_uplink(name: str, bridge: str, network_dir: Path) -> UplinkFacts:
         return UplinkFacts(name=name, bridge=bridge, fault=f"there is no Linux bridge {bridge}")
     fault = _fault(device, network_dir / uplink_port(name))
     return UplinkFacts(name=name, bridge=bridge, mtu=int(_read(device / "mtu") or 0), fault=fault)
+
+
+def read_gateway_service(unix_time_s: float) -> str:
+    """Return what is wrong with ``novacron-ovn-gateway``; empty if its last pass has succeeded."""
+    try:
+        status = GATEWAY_STATUS.stat()
+    except FileNotFoundError:
+        return "is not running"
+    except OSError as error:
+        return f"cannot be checked ({error.strerror})"
+    if unix_time_s - status.st_mtime > _STATUS_AGE_MAX_S:
+        return "hangs"
+    return "is failing" if status.st_size else ""
 
 
 def _fault(bridge: Path, port: Path) -> str:

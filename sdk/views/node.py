@@ -123,6 +123,7 @@ class OvnFacts(Struct, frozen=True):
     switch_down: bool = False
     uplinks: tuple[UplinkFacts, ...] = ()
     conntrack_high: bool = False
+    gateway_service_fault: str = ""
 
 
 class Inventory(Struct, frozen=True):

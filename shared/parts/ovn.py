@@ -20,6 +20,11 @@ INTEGRATION_BRIDGE = "br-int"
 OVN_NICS_MAX = 5000
 # Agents report this fault only while Open vSwitch shows no other, so it still forwards packets.
 PORT_REFUSED_FAULT = "Open vSwitch did not accept a guest's port from libvirt"
+GATEWAY_SERVICE = "novacron-ovn-gateway"
+GATEWAY_SERVICE_REMEDY = f"systemctl restart {GATEWAY_SERVICE}; see journalctl -u {GATEWAY_SERVICE}"
+WITHOUT_GATEWAY_SERVICE = (
+    "open flows do not follow a moved floating IP, and a new MAC upstream is not noticed"
+)
 # That of Debian 12.
 _FIRST_SERIES = (23, 3)
 
@@ -71,7 +76,8 @@ class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     ``mtu`` is the largest that fits through them; 0 while no device has had the address. ``fault``
     says why the node cannot connect a guest now, without the node's name. ``switch_down``: with
     this fault such a guest cannot start. ``conntrack_high``: the kernel's connection tracking table
-    has been over 80 % full, and is still over 70 %.
+    has been over 80 % full, and is still over 70 %. ``gateway_service_fault``: what is wrong with
+    ``novacron-ovn-gateway`` on a node with uplinks, such as "is not running".
     """
 
     release: str
@@ -81,6 +87,7 @@ class OvnFacts(Struct, frozen=True, kw_only=True, gc=False):
     switch_down: bool = False
     uplinks: tuple[UplinkFacts, ...] = ()
     conntrack_high: bool = False
+    gateway_service_fault: str = ""
 
 
 class OvnState(OpenEnum):

@@ -12,6 +12,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from agent.hypervisor.network_names import uplink_port
+from agent.uplink_host import GATEWAY_STATUS
 from shared.parts.ovn import INTEGRATION_BRIDGE
 from tests.lab import network, runtime
 from tests.lab.commands import attempt, run
@@ -66,7 +67,13 @@ def start(node: LightNode, replicas: Sequence[Replica], link: SupervisorLink) ->
     network.plug_tunnels(node.name, anchor)
     database = node.inside(_DATABASE)
     shutil.rmtree(database.parent, ignore_errors=True)
-    for directory in (database.parent, _socket(node).parent, node.directory / "run" / "ovn"):
+    status = node.directory / GATEWAY_STATUS.relative_to("/")
+    for directory in (
+        database.parent,
+        _socket(node).parent,
+        node.directory / "run" / "ovn",
+        status.parent,
+    ):
         directory.mkdir(mode=0o755)
     run("ovsdb-tool", "create", str(database))
     _start_daemon(node, "ovsdb-server", link)

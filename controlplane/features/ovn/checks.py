@@ -11,7 +11,13 @@ from controlplane.services.issue import NAME, Issue, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state import ClusterState
 from shared.model import Node, NodeState
-from shared.parts.ovn import OvnService, OvnState
+from shared.parts.ovn import (
+    GATEWAY_SERVICE,
+    GATEWAY_SERVICE_REMEDY,
+    WITHOUT_GATEWAY_SERVICE,
+    OvnService,
+    OvnState,
+)
 from shared.records.coordination import Replica
 
 # Databases start, and a follower has copied them, within seconds.
@@ -134,6 +140,13 @@ def _of_uplinks_and_conntrack(node: Node) -> Iterator[Issue]:
             ),
             remedy=f"on {NAME}: ip link; systemctl status novacron-ovn-uplinks",
             verdict=FindingVerdict.FAILED,
+        )
+    # The service fails while OVN does, which has its own finding.
+    if facts.gateway_service_fault and not facts.fault:
+        yield issue(
+            code=FindingCode.NODE_OVN_FAULT,
+            detail=f"{GATEWAY_SERVICE} {facts.gateway_service_fault}: {WITHOUT_GATEWAY_SERVICE}",
+            remedy=f"on {NAME}: {GATEWAY_SERVICE_REMEDY}",
         )
     if facts.conntrack_high:
         yield issue(

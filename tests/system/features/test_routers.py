@@ -12,6 +12,7 @@ from contextlib import ExitStack
 
 import pytest
 
+from agent.uplink_host import GATEWAY_STATUS
 from tests.lab.faults.ovn_faults import kill
 from tests.lab.layout import API_PORT, GUEST_SUBNET, MACHINE_ON_GUEST_LAN, UPLINK, LabError
 from tests.lab.outside_host import OUTSIDE_ADDRESS
@@ -218,12 +219,20 @@ def flows(cluster: RouterCluster) -> Iterator[OpenFlows]:
 def test_open_flows_follow_a_floating_ip(
     cluster: RouterCluster, flows: OpenFlows, is_stopped: bool
 ) -> None:
+    def problem() -> str:
+        return str(cluster.call("GET routers/edge")["problem"])
+
     @contextlib.contextmanager
     def without_gateway_service() -> Iterator[None]:
+        gateway = cluster.lab.node(cluster.gateways()[0])
         with ExitStack() as undo:
-            kill(cluster.lab, ovn_program(cluster.gateways()[0], OVN_GATEWAY), undo)
+            kill(cluster.lab, ovn_program(gateway.name, OVN_GATEWAY), undo)
             yield
             until(lambda: cluster.greeting(WEB_1) == "web-2", "the floating IP to move")
+            # As systemd does with the runtime directory of a stopped unit.
+            (gateway.directory / GATEWAY_STATUS.relative_to("/")).unlink()
+            until(lambda: "is not running" in problem(), "the router's problem")
+        until(lambda: not problem(), "the end of the problem")
 
     cluster.call(f"PATCH floating-ips/{WEB_2}", {"vm": None})
     try:

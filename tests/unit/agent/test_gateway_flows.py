@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from types import ModuleType
+from types import ModuleType, SimpleNamespace
 
 import pytest
 
@@ -163,6 +163,23 @@ def test_flush_that_has_failed_is_repeated():
         gateway.flushes(flows())
     gateway.is_up = True
     assert gateway.flushes(flows()) == LOST
+
+
+def test_result_of_each_pass_is_written_for_the_agent(tmp_path):
+    gateway, written = Gateway(), []
+    program = gateway.program
+    program.STATUS = tmp_path / "status"
+
+    def sleep(_):
+        written.append(program.STATUS.read_text())
+        if not gateway.is_up:
+            raise KeyboardInterrupt
+        gateway.is_up = False
+
+    program.time = SimpleNamespace(sleep=sleep, monotonic=lambda: 0.0)
+    with pytest.raises(KeyboardInterrupt):
+        program.main("system")
+    assert written == ["", "the routers cannot be updated: br-int is not a bridge or a socket"]
 
 
 def test_active_gateway_asks_for_a_neighbour_from_the_router_s_address():

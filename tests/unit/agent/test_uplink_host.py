@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 from pathlib import Path
 
 import pytest
 
-from agent import doctor
+from agent import doctor, ovn_host, uplink_host
 from agent.config import OvnConfig
 from agent.hypervisor.network_names import uplink_port
 from agent.ovn_host import OvnHost
@@ -87,3 +88,32 @@ def test_doctor_names_a_missing_bridge(devices: Path) -> None:
     shutil.rmtree(devices / "br0")
     *_, finding = doctor.ovn(*host_of(devices))
     assert (finding.subject, finding.detail) == ("uplink wan", "there is no Linux bridge br0")
+
+
+@pytest.mark.parametrize(
+    ("error", "is_old", "fault"),
+    [
+        ("", False, ""),
+        (None, False, "is not running"),
+        ("br-int is not a bridge", False, "is failing"),
+        ("", True, "hangs"),
+    ],
+)
+def test_fault_of_the_gateway_service_is_reported_once_it_lasts(
+    devices: Path, monkeypatch: pytest.MonkeyPatch, error: str | None, is_old: bool, fault: str
+) -> None:
+    status = devices / "status"
+    monkeypatch.setattr(uplink_host, "GATEWAY_STATUS", status)
+    if error is not None:
+        status.write_text(error)
+    if is_old:
+        os.utime(status, (0, 0))
+    config, host = host_of(devices)
+    found = [each.detail for each in doctor.ovn(config, host) if each.subject == "routers"]
+    assert found == [f"novacron-ovn-gateway {fault}"] * bool(fault)
+    assert host.read()[0].gateway_service_fault == "", "a restart is no fault"
+    monkeypatch.setattr(ovn_host, "GATEWAY_GRACE_S", 0.0)
+    assert host.read()[0].gateway_service_fault == fault
+    assert OvnHost(OvnConfig(address="127.0.0.1"), devices).gateway_service_fault() == ""
+    status.write_text("")
+    assert host.read()[0].gateway_service_fault == ""

@@ -101,7 +101,12 @@ INVENTORY = inventory.Inventory(
     devices=(inventory.DeviceFacts(name="gpu", count=2, faults=("0000:3b:00.0: gone",)),),
     hugepages=(inventory.HugePageFacts(size_mib=2, total=512, free=128),),
     ovn=ovn.OvnFacts(
-        release="23.03.1", address="10.0.0.11", mtu=1442, fault="it hangs", switch_down=True
+        release="23.03.1",
+        address="10.0.0.11",
+        mtu=1442,
+        fault="it hangs",
+        switch_down=True,
+        gateway_service_fault="hangs",
     ),
 )
 _FIGURES = [field.name for field in fields(Sample) if field.name not in ("object", "at")]

@@ -21,6 +21,8 @@ from typing import NamedTuple
 
 BRIDGE = "br-int"
 RUN_DIRS = {"ovn-controller": Path("/run/ovn"), "ovs-vswitchd": Path("/run/openvswitch")}
+# Has the error of the last pass, or nothing. The agent reads it, and its age.
+STATUS = Path("/run/novacron-ovn-gateway/status")
 PERIOD_S = 2.0
 PROBE_PERIOD_S = 10.0
 # ARP requests are broadcasts. With more neighbours, each is probed less often.
@@ -193,6 +195,11 @@ def main(datapath_type: str) -> None:
             flusher.catch_up(routers, f"{datapath_type}@ovs-{datapath_type}")
         except OSError as failure:
             error = f"the routers cannot be updated: {failure}"
+        try:
+            STATUS.with_suffix(".new").write_text(error)
+            STATUS.with_suffix(".new").replace(STATUS)
+        except OSError as failure:
+            error = error or f"the status cannot be written: {failure}"
         if error != logged:
             sys.stderr.write(f"{error or 'the routers are updated again'}\n")
         logged = error

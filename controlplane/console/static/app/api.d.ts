@@ -5188,7 +5188,8 @@ export interface OtherMachine {
  * largest that fits through them; 0 while no device has had the address. `fault` says why the
  * node cannot connect a guest now, without the node's name. `switch_down`: with this fault such
  * a guest cannot start. `conntrack_high`: the kernel's connection tracking table has been over
- * 80 % full, and is still over 70 %.
+ * 80 % full, and is still over 70 %. `gateway_service_fault`: what is wrong with
+ * `novacron-ovn-gateway` on a node with uplinks, such as "is not running".
  */
 export interface OvnFacts {
   release: string;
@@ -5198,6 +5199,7 @@ export interface OvnFacts {
   switch_down: boolean;
   uplinks: UplinkFacts[];
   conntrack_high: boolean;
+  gateway_service_fault: string;
 }
 
 /**

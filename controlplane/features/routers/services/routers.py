@@ -17,8 +17,14 @@ from controlplane.services.scope import authorize, find_node, needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.state import ClusterState, Versioned
 from shared.errors import FieldError, ValidationFailed
-from shared.model import Node
-from shared.parts.ovn import WHY_CHANGES_WAIT, OvnState
+from shared.model import Node, NodeState
+from shared.parts.ovn import (
+    GATEWAY_SERVICE,
+    GATEWAY_SERVICE_REMEDY,
+    WHY_CHANGES_WAIT,
+    WITHOUT_GATEWAY_SERVICE,
+    OvnState,
+)
 from shared.records.network.routers import Router
 from shared.records.networks import Network
 
@@ -80,6 +86,18 @@ def router_problem(state: ClusterState, router: Router) -> str:
     return WHY_CHANGES_WAIT.get(service.state, "") if service and is_waiting else ""
 
 
+def _service_problem(state: ClusterState, router: Router) -> str:
+    """Return what is wrong with the service on a router's active gateway, without its name."""
+    node = state.find(Node, router.gateways[0]) if router.gateways else None
+    if node is None or node.state is not NodeState.READY or node.inventory is None:
+        return ""
+    fault = "" if node.inventory.ovn is None else node.inventory.ovn.gateway_service_fault
+    return fault and (
+        f"{GATEWAY_SERVICE} {fault} on its active gateway: {WITHOUT_GATEWAY_SERVICE}. "
+        f"On that node: {GATEWAY_SERVICE_REMEDY}"
+    )
+
+
 def _view(context: Context, stored: Versioned[Router]) -> RouterView:
     state, router = context.state, stored.record
     outside = state.find(Network, router.outside)
@@ -91,7 +109,7 @@ def _view(context: Context, stored: Versioned[Router]) -> RouterView:
         address=router.address or None,
         networks=tuple(network.name for network in networks_by_router(state).get(router.id, ())),
         gateways=tuple(node.name for node in nodes),
-        problem=router_problem(state, router),
+        problem=router_problem(state, router) or _service_problem(state, router),
     )
 
 

@@ -19,7 +19,7 @@ from shared.parts.ovn import OvnService, OvnState
 from shared.records.network.routers import PROTECTED_HOSTS, ProtectedHosts
 from shared.records.vm_groups import VmGroup
 from tests.worlds.api.world import BORN, new_vm
-from tests.worlds.features.routing import PUBLIC
+from tests.worlds.features.routing import OVN, PUBLIC
 from tests.worlds.features.routing_api_world import RoutingApiWorld
 
 FIRST_FREE = "192.0.2.11"
@@ -121,6 +121,19 @@ async def test_only_cluster_roles_see_and_choose_gateways(world: RoutingApiWorld
     await world.call("PATCH routers/edge", {"gateway": "n1"}, status=403)
     own = await world.call("POST routers", {"name": "own", "outside": "public"}, by="default")
     assert (own["gateways"], own["problem"]) == (["n1"], "")
+
+
+async def test_stopped_gateway_service_is_shown_with_its_remedy(world: RoutingApiWorld) -> None:
+    world.join("n1", ovn=replace(OVN, gateway_service_fault="is not running"))
+
+    problem = (await world.call("GET routers/edge"))["problem"]
+    assert "novacron-ovn-gateway is not running" in problem
+    assert "systemctl restart" in problem
+    assert "n1" not in problem, "tenants see no nodes"
+    findings = (await world.call("GET findings", by="default"))["items"]
+    (found,) = (each for each in findings if "novacron-ovn-gateway" in each["detail"])
+    assert (found["verdict"], found["subject"]) == ("warning", "node n1")
+    assert "systemctl restart novacron-ovn-gateway" in found["remedy"]
 
 
 @pytest.mark.parametrize("subnet", ["10.0.0.128/25", "192.0.2.0/25"])
