@@ -5,14 +5,22 @@
 - name: Check the storage settings
   ansible.builtin.import_tasks: storage_check.yml
 
-- name: Install libvirt and QEMU
+# QEMU recommends a desktop's libraries.
+- name: Install QEMU
+  ansible.builtin.include_role:
+    name: novacron.cluster.release
+    tasks_from: packages
+  vars:
+    release_packages: [qemu-system-x86]
+    release_recommended: false
+
+- name: Install libvirt and the tools for guests
   ansible.builtin.include_role:
     name: novacron.cluster.release
     tasks_from: packages
   vars:
     release_packages:
       - libvirt-daemon-system
-      - qemu-system-x86
       - qemu-utils
       - nftables
       - ebtables
