@@ -11,7 +11,7 @@ import re
 import socket
 import threading
 from collections.abc import Iterator
-from contextlib import ExitStack, closing
+from contextlib import ExitStack, closing, contextmanager
 from http.server import BaseHTTPRequestHandler, HTTPServer
 from typing import Any
 
@@ -175,8 +175,20 @@ def test_open_flows_follow_floating_ips_backends_and_the_next_hop(
         cluster.api, outside.pid, OUTSIDE, lambda name, command: guests[name].run(command), wait_for
     )
 
+    def problem() -> str:
+        return str(shown(cluster, "router show edge")["problem"])
+
+    @contextmanager
+    def without_gateway_service() -> Iterator[None]:
+        (gateway,) = (node for node in NODES if node.name == gateway_of(cluster))
+        gateway.run("systemctl stop novacron-ovn-gateway")
+        yield
+        wait_for(lambda: "is not running" in problem(), "the router's problem")
+        gateway.run("systemctl start novacron-ovn-gateway")
+        wait_for(lambda: not problem(), "the end of the problem")
+
     flows.check_replaced_upstream("web-2")
-    flows.check_moved_floating_ip(floating, balanced)
+    flows.check_moved_floating_ip(floating, balanced, without_gateway_service)
     flows.check_removed_backend(balanced)
 
     cluster.defer("load-balancer rm web --yes")
