@@ -55,6 +55,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group.addoption("--long", action="store_true", help="run the long tests, and only them")
     group.addoption("--machines", action="store_true", help="run the stories on full machines")
     group.addoption("--debian", type=int, choices=(12, 13), default=13, help="of these machines")
+    group.addoption("--rotations", type=int, default=30, help="of snapshots on these machines")
     group.addoption("--keep-machines", action="store_true", help="leave them running at the end")
     group.addoption("--shard", type=_shard, metavar="I/N", help="run the I-th of N parts")
     group.addoption("--resume", type=Path, metavar="FILE", help="leave out what passed before")

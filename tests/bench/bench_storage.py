@@ -1,14 +1,15 @@
-"""The gates of disks that move, of clones and of standbys; each part has a module of its own."""
+"""The gates of disk moves, merges, clones and standbys; each part has a module of its own."""
 
 from __future__ import annotations
 
 from collections.abc import Callable
 
-from tests.bench import bench_clones, bench_disk_moves, bench_standbys
+from tests.bench import bench_clones, bench_disk_moves, bench_merges, bench_standbys
 from tests.bench.result import BenchResult
 
 PARTS: tuple[Callable[[], list[BenchResult]], ...] = (
     bench_disk_moves.run,
+    bench_merges.run,
     bench_clones.run,
     bench_standbys.run,
 )
