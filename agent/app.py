@@ -54,6 +54,7 @@ from agent.storage.disk_moves import DiskMoves
 from agent.storage.disks import Disks
 from agent.storage.image_cache import ImageCopies
 from agent.storage.image_fetch import ImagePorts
+from agent.storage.revert_checks import answer_revert_query
 from agent.storage.stopped_merges import StoppedMerges
 from agent.vm.reconciler import VmReconciler
 from agent.workqueue import WorkQueue
@@ -308,6 +309,9 @@ class Agent:
         pools, listings = ports.hypervisor.pools, PoolListings(ports.disks)
         others[QueryKind.POOL] = partial(answer_pool_query, pools, self._vms.markers, listings)
         others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
+        others[QueryKind.REVERT] = partial(
+            answer_revert_query, self._vms.disks.changes, self.fence, self.reconciler.desired
+        )
         others[QueryKind.FILES] = self._files.answer
         others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
         self._standbys = build_standbys(node, ports, self._vms, self._offers)

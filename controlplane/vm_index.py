@@ -114,7 +114,7 @@ class VmIndex:
         if vm.status.node is None:
             self.unbound.add(vm.id)
             self.unbound_changes += 1
-        elif vm.status.backup is None or not vm.status.backup.restores:
+        elif (claim := vm.status.backup) is None or not (claim.restores or claim.reverts):
             self.to_start.add(vm.id)
 
     def _add_parts(self, vm: Vm) -> None:

@@ -34,6 +34,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   └── UpgradeUnfinished          it needs a schema level that the cluster has not reached
     ├── UpgradeBlocked            409  lists the replicas and agents of an older release
     ├── RestoreRefused            409  lists the reasons against restoring the backup
+    ├── RevertRefused             409  lists the reasons against a revert with a restart
     ├── CursorExpired             410  the list's revision is too old: start again
     ├── HistoryGone               410  later events are missing here: list again
     ├── PreconditionFailed        412  the object is not the one that If-Match names
@@ -306,6 +307,14 @@ class MoveRefused(FieldErrors):
 
     def __init__(self, errors: tuple[FieldError, ...]) -> None:
         super().__init__("the disk cannot be moved", errors)
+
+
+class RevertRefused(FieldErrors):
+    code = "revert_refused"
+    http_status = 409
+
+    def __init__(self, errors: tuple[FieldError, ...]) -> None:
+        super().__init__("the VM cannot be reverted and restarted, and was left as it is", errors)
 
 
 class RestoreRefused(FieldErrors):

@@ -40,6 +40,7 @@ EXEMPTIONS: dict[str, tuple[str, ...]] = {
     ),
     "brings a VM back as it was": (
         "revert_vm",
+        "revert_and_restart",
         "restore_over",
         "request_standby_start",
         "roll_back_vm_group",

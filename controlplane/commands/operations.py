@@ -78,6 +78,7 @@ ADOPT, MANAGE, RELEASE = "vm.adopt", "vm.manage", "vm.release"
 MERGE = "vm.merge"
 RECOVER = "vm.recover"
 SOFT_SHUTDOWN = "vm.soft_shutdown"
+REVERT_RESTART = "vm.revert_restart"
 # These succeed when the VM's record is deleted.
 _LAST = frozenset({DELETE, RELEASE})
 STARTS = frozenset({CREATE, f"vm.{VmAction.START}"})
@@ -491,6 +492,14 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
     if operation.kind in REQUESTS and asked != operation.request_number:
         return _superseded("received another reboot or reset request")
     return None
+
+
+def start_outcome(vm: Vm, saga: Operation) -> tuple[bool, Problem | None]:
+    """Return whether a guest has run since a saga began, and what would end a start's operation."""
+    start, attempt = replace(saga, kind=f"vm.{VmAction.START}"), vm.status.attempt
+    is_over = attempt is not None and attempt.ran and attempt.generation > saga.generation_floor
+    has_run = _has_run(vm, start) or (is_over and vm.spec.container is None)
+    return has_run, _unreachable_reason(vm, start)
 
 
 def _soft_shutdown_fault(vm: Vm, operation: Operation) -> Problem | None:

@@ -9,6 +9,7 @@ from controlplane.sagas.fence import FENCING
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.power_trial import POWER_TESTING
+from controlplane.sagas.revert import REVERTING
 from controlplane.sagas.stopped_moves import STOPPED_MIGRATION, is_stopped_move
 
 CORE_SAGAS: tuple[Saga, ...] = (
@@ -18,4 +19,5 @@ CORE_SAGAS: tuple[Saga, ...] = (
     FENCING,
     POWER_TESTING,
     CLONING,
+    REVERTING,
 )

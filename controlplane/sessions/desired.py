@@ -17,6 +17,7 @@ from shared.derived.vm_properties import (
     attempt_generation,
     cleanups_of,
     disks_change,
+    is_held_for_revert,
     is_job,
     is_watched,
     may_run_elsewhere,
@@ -123,7 +124,8 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
         desired = _message(versioned, node, term, intent, vm.status.generation)
         variables = vm.uefi_variables if intent is Intent.RELEASE else b""
         return replace(desired, uefi_variables=variables)
-    intent = Intent.REMOVE if vm.deleting else _INTENTS.get(vm.spec.power, Intent.UNKNOWN)
+    power = Power.STOPPED if is_held_for_revert(vm) else vm.spec.power
+    intent = Intent.REMOVE if vm.deleting else _INTENTS.get(power, Intent.UNKNOWN)
     attempt = vm.status.attempt
     permitted = (
         intent in (Intent.RUN, Intent.PAUSE)

@@ -163,8 +163,8 @@ AUDIT_ACTIONS = _kinds(
         console_screenshot console_serial console_vnc create delete delete_snapshot
         detach_volume dismiss_recommendation eject_cd grow_disk import insert_cd limit_disk locate
         manage merge migrate move_disk pause reboot release remove_disk remove_nic reset
-        restore resume revert set_nic shutdown snapshot soft_shutdown standby_start start stop
-        undismiss_recommendation""",
+        restore resume revert revert_restart set_nic shutdown snapshot soft_shutdown standby_start
+        start stop undismiss_recommendation""",
     "vm_group: change create delete rollback scale",
     """volume:
         create delete dismiss_recommendation protect recover restore undismiss_recommendation

@@ -14,6 +14,7 @@ from shared.derived.vm_properties import (
     import_hold,
     is_being_released,
     is_displaced,
+    is_held_for_revert,
     is_watched,
     settings_hold,
     unknown_node,
@@ -199,7 +200,8 @@ def check_action(action: VmAction, vm: Vm) -> None:
             f"cannot {action} {vm.name!r} while {operation} is migrating it: wait for it to "
             f"finish, or cancel it (novacron op cancel {operation})"
         )
-    if vm.status.backup is not None and vm.status.backup.restores:
+    awaits_revert = is_held_for_revert(vm) and action not in (VmAction.STOP, VmAction.DELETE)
+    if vm.status.backup is not None and (vm.status.backup.restores or awaits_revert):
         operation, verb = vm.status.backup.operation, vm.status.backup.verb
         raise StateConflict(
             f"cannot {action} {vm.name!r} while {operation} {verb} its disks: wait for it to "
@@ -261,7 +263,7 @@ def vm_phase(vm: Vm) -> VmPhase:
     wanted = vm.spec.power is not Power.STOPPED
     if attempt is None or attempt.state is AttemptState.ENDED:
         return _phase_when_stopped(vm, wanted)
-    if not wanted:
+    if not wanted or is_held_for_revert(vm):
         return VmPhase.STOPPING
     if attempt.state is AttemptState.PERMITTED:
         return VmPhase.STARTING

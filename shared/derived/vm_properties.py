@@ -238,6 +238,11 @@ def settings_hold(vm: Vm) -> str:
     return "" if unknown is None else unknown.message
 
 
+def is_held_for_revert(vm: Vm) -> bool:
+    """Return whether a VM's guest has to be off, whatever its desired power, until a revert."""
+    return vm.status.backup is not None and vm.status.backup.reverts
+
+
 def backup_tie(vm: Vm) -> str:
     """Return which backup, restore, clone or move holds a VM's disks; empty if none does."""
     claim = vm.status.backup

@@ -17,7 +17,8 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     ``clones``: the operation is a clone, which reads the VM's disks or, with ``restores``, makes
     them. ``moves``: it moves one of them to another pool.
     ``migrates``: it copies the disks of the stopped VM to another node. ``source_pools`` are the
-    Ceph pools that a clone's disks are copied from.
+    Ceph pools that a clone's disks are copied from. ``reverts``: the operation keeps the guest
+    powered off until the disks are reverted to a snapshot.
     """
 
     operation: str
@@ -29,10 +30,13 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     migrates: bool = False
     firmware: str = ""
     source_pools: tuple[str, ...] = ()
+    reverts: bool = False
 
     @property
     def verb(self) -> str:
         """What the operation does with the VM's disks."""
+        if self.reverts:
+            return "reverts"
         if self.moves:
             return "moves one of"
         if self.migrates:

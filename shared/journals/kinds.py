@@ -8,12 +8,14 @@ from shared.journals.fencing import FenceJournal
 from shared.journals.imports import WayBackJournal
 from shared.journals.migration import DrainJournal, MigrationJournal
 from shared.journals.rebalancing import RebalanceJournal
+from shared.journals.reverts import RevertJournal
 from shared.journals.selftests import SelftestJournal
 from shared.journals.standby_starts import StandbyJournal
 from shared.parts.disk_moves import DiskMoveJournal
 from shared.parts.node_power import PowerTestJournal
 
-Journal = (
+# The API's ``details`` of an operation. Generated clients refuse a kind that they do not know.
+ShownJournal = (
     MigrationJournal
     | DrainJournal
     | FenceJournal
@@ -28,3 +30,4 @@ Journal = (
     | RebalanceJournal
     | SelftestJournal
 )
+Journal = ShownJournal | RevertJournal

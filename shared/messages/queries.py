@@ -29,6 +29,7 @@ class QueryKind(OpenEnum):
     POOL = "pool"  # a query of ``shared/messages/pools.py``; from schema level 6 on
     HARDWARE = "hardware"  # answered with a ``HardwareReport``; agents of 0.6 do not know it
     RECORD_COPY = "record_copy"  # answered with a ``SealedCopy`` that the survey lists
+    REVERT = "revert"  # a snapshot's id, answered with a ``RevertCheck``; from schema level 7 on
     UNKNOWN = "unknown"
 
 
@@ -68,6 +69,12 @@ class DestinationQuestion(Struct, frozen=True, kw_only=True):
 
 
 class DestinationCheck(Struct, frozen=True, kw_only=True):
+    blockers: tuple[FieldError, ...] = ()
+
+
+class RevertCheck(Struct, frozen=True, kw_only=True):
+    """What would make a node refuse a revert, or the start after it."""
+
     blockers: tuple[FieldError, ...] = ()
 
 

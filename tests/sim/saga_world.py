@@ -18,6 +18,7 @@ from controlplane.commands.clone.clones import CLONE
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_trial import POWER_TEST
+from controlplane.commands.operations import REVERT_RESTART
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.features.backups.commands.backups import BACKUP
@@ -46,9 +47,17 @@ from controlplane.services.node.drains import drain_node
 from controlplane.services.node.fencing import fence_node
 from controlplane.services.node.nodes import confirm_off, set_cordon
 from controlplane.services.node.power import test_power
-from controlplane.services.schemas.requests import CordonOrder, DrainOrder, MigrateOrder, NewVm
+from controlplane.services.schemas.requests import (
+    CordonOrder,
+    DrainOrder,
+    MigrateOrder,
+    NewSnapshot,
+    NewVm,
+    RevertOrder,
+)
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
+from controlplane.services.vm.disks import revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.states import OPERATION_ENDS, VmAction
@@ -278,6 +287,17 @@ async def _move_disk(world: SagaWorld, target: str) -> None:
     await move_disk(world.cluster.context(), ADMIN, target, "d0", DiskMoveOrder(pool=SHARED_POOL))
 
 
+async def _with_snapshot(world: SagaWorld) -> str:
+    vm_id = await world.vm("web", "default")
+    view = await take_snapshot(world.cluster.context(), ADMIN, vm_id, NewSnapshot(name="then"))
+    await world.until(lambda: view.id in world.replay.finished)
+    return vm_id
+
+
+async def _revert(world: SagaWorld, target: str) -> None:
+    await revert_vm(world.cluster.context(), ADMIN, target, "then", RevertOrder(restart=True))
+
+
 async def _full_node(world: SagaWorld) -> str:
     await world.vm("web", "default")
     await world.vm("db", SHARED_POOL)
@@ -412,6 +432,7 @@ SETUPS: dict[str, Setup] = {
     MIGRATE: Setup(_one_vm, _migrate, back=("web",)),
     CLONE: Setup(_one_disk, _clone, back=("web",)),
     MOVE_DISK: Setup(_one_disk, _move_disk, back=("web",)),
+    REVERT_RESTART: Setup(_with_snapshot, _revert, back=("web",)),
     DRAIN: Setup(_full_node, _drain),
     REBALANCE: Setup(_uneven, _rebalance),
     FENCE: Setup(_silent_node, _fence, back=("web",)),

@@ -26,6 +26,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     In one of ``next_sizes_every``, VMs get next sizes and their guests reboot by themselves.
     One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
     In one of ``copies_every``, copies of nodes boot on spare machines.
+    In one of ``reverts_every``, VMs are reverted with a restart.
     Without ``markers``, shared pools are not verified, and nodes report each change of free space;
     the seeds of most planted bugs depend on that.
     ``webhooks`` get the events, also days after all else has come to rest.
@@ -53,6 +54,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     next_sizes_every: int = 0
     ceph_every: int = 0
     copies_every: int = 0
+    reverts_every: int = 0
     markers: bool = False
     webhooks: bool = False
     tpms: bool = False
@@ -82,6 +84,7 @@ EVERYTHING = SimulationSettings(
     next_sizes_every=2,
     ceph_every=7,
     copies_every=3,
+    reverts_every=5,
     markers=True,
     restores=(2, 6, 8, 10),
 )

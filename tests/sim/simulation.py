@@ -56,6 +56,7 @@ from tests.sim.workloads.overlays import Overlays
 from tests.sim.workloads.rebalances import VMS_MAX, Rebalances
 from tests.sim.workloads.restarts import Restarts
 from tests.sim.workloads.restores import Restores
+from tests.sim.workloads.reverts import Reverts
 from tests.sim.workloads.routers import Routers
 from tests.sim.workloads.sign_ons import SignOns
 from tests.sim.workloads.standbys import Standbys
@@ -359,6 +360,10 @@ class _Run:
                 tasks.create_task(self._faults.copy_nodes(self._settings.duration_s))
             if self._has_midnight:
                 tasks.create_task(DiskTrouble(cluster, self._seed).run(self._settings.duration_s))
+            every = self._settings.reverts_every
+            if every > 0 and self._seed % every == 0 and not upgrades:
+                reverts = Reverts(cluster, self._judge.replay, self._seed, workload.client.outcomes)
+                tasks.create_task(reverts.run(self._settings.duration_s))
             every = self._settings.next_sizes_every
             if every > 0 and self._seed % every == 0 and not upgrades:
                 next_sizes = NextSizes(cluster, self._judge.replay, self._seed)

@@ -64,6 +64,6 @@ ROUTES: tuple[Route, ...] = (
     post(
         f"{_SNAPSHOTS}/{{snapshot}}/actions/revert",
         disks.revert_vm,
-        "Revert a stopped VM's disks to a snapshot",
+        "Revert a VM's disks to a snapshot; with restart, also power it off and start it",
     ),
 )

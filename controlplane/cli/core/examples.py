@@ -92,7 +92,10 @@ EXAMPLES = {
         "Show where the scheduler would move it": "web-1 --dry-run",
     },
     "vm snapshot take": {"Take a snapshot before an upgrade": "web-1 before-upgrade"},
-    "vm snapshot revert": {"Roll a stopped VM back": "web-1 before-upgrade"},
+    "vm snapshot revert": {
+        "Power a VM off, roll it back and start it": "web-1 before-upgrade --restart",
+        "Roll a stopped VM back": "web-1 before-upgrade",
+    },
     "vm nic add": {"Add a NIC with a static address": "web-1 prod=10.0.4.17"},
     "vm nic set": {
         "Filter a NIC with two security groups": "web-1 prod --group web --group ssh",

@@ -68,6 +68,7 @@ _WORDS = {
     "vm.import stop": "shutting down the source VM",
     "vm.import use": "checking that the source VM is still off",
     "vm.move_disk copy": "copying the disk",
+    "vm.revert_restart disks": "reverting disks",
     "vm.standby_start switch": "switching to the standby copy",
     "volume.restore run": "finishing",
 }

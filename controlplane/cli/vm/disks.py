@@ -218,6 +218,11 @@ def take_snapshot(
 @snapshot.command("revert")
 @click.argument("vm", metavar="VM")
 @click.argument("name", metavar="NAME")
+@click.option(
+    "--restart",
+    is_flag=True,
+    help="Power the VM off if it is running, and start it after the revert.",
+)
 @yes_option
 @output_option
 @wait_options
@@ -226,19 +231,25 @@ def revert(
     invocation: Invocation,
     vm: str,
     name: str,
+    restart: bool,
     yes: bool,
     form: str | None,
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Revert a stopped VM's disks to a snapshot. Data written since then is lost."""
-    confirm(invocation, f"Revert {vm} to {name} and lose all data written since then?", yes=yes)
+    """Revert a VM's disks to a snapshot. Data written since then is lost.
+
+    Without --restart, the VM must be stopped.
+    """
+    what = f"Power off {vm}, revert it" if restart else f"Revert {vm}"
+    confirm(invocation, f"{what} to {name} and lose all data written since then?", yes=yes)
 
     def submit(_: str) -> Response:
         path = path_of("vms", vm, "snapshots", name, "actions", "revert")
-        return invocation.client.post(path)
+        return invocation.client.post(path, {"restart": True} if restart else None)
 
-    change(invocation, (vm,), form, submit, f"reverted to {name}", no_wait, timeout)
+    result = f"reverted to {name}{' and started' if restart else ''}"
+    change(invocation, (vm,), form, submit, result, no_wait, timeout)
 
 
 @snapshot.command("rm")

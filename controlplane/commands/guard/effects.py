@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.power_trial import POWER_TEST
-from controlplane.commands.operations import CREATE, SOFT_SHUTDOWN
+from controlplane.commands.operations import CREATE, REVERT_RESTART, SOFT_SHUTDOWN
 from controlplane.commands.transaction import Savepoint, Transaction
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import is_watched
@@ -23,7 +23,11 @@ from shared.records.volumes import Volume
 
 _STOPPING_ACTIONS = (VmAction.STOP, VmAction.SHUTDOWN, VmAction.PAUSE, VmAction.REBOOT)
 _STOPS = frozenset(
-    {SOFT_SHUTDOWN, *(f"vm.{verb}" for verb in (*_STOPPING_ACTIONS, VmAction.RESET))}
+    {
+        SOFT_SHUTDOWN,
+        REVERT_RESTART,
+        *(f"vm.{verb}" for verb in (*_STOPPING_ACTIONS, VmAction.RESET)),
+    }
 )
 _RENTS = frozenset({CREATE, f"vm.{VmAction.START}"})
 

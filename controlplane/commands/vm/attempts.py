@@ -44,6 +44,7 @@ from shared.derived.vm_properties import (
     PLACED,
     condition,
     import_hold,
+    is_held_for_revert,
     is_moving,
     is_watched,
     keeps_reservation,
@@ -116,6 +117,8 @@ class PermitStart(Struct, frozen=True, kw_only=True):
             raise StateConflict(f"generation {attempt.generation} of {vm.name!r} has not ended yet")
         if vm.status.backup is not None and vm.status.backup.restores:
             raise StateConflict(f"the disks of {vm.name!r} are not complete yet")
+        if is_held_for_revert(vm):
+            raise StateConflict(f"the disks of {vm.name!r} are not reverted yet")
         if why := import_hold(vm):
             raise StateConflict(f"{vm.name!r} must not start: {why}")
         check_recovered(transaction, vm)

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
-from shared.derived.vm_properties import disks_change, may_run_elsewhere
+from shared.derived.vm_properties import disks_change, is_held_for_revert, may_run_elsewhere
 from shared.errors import StateConflict
 from shared.journals.backups import BackupJournal, RestoreJournal
 from shared.model import Operation, Vm
@@ -45,9 +45,10 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
     """Return a VM without a claim that must not keep its user from deleting it.
 
     A guest that runs from its backup may wait for a vault that never comes back, and a
-    disk that changes its pool for such a node. Not so a volume: it would lose its newest files.
+    disk that changes its pool, or a revert, for such a node. Not so a volume that changes its pool:
+    it would lose its newest files.
     """
-    vm = without_dead_claim(transaction, vm)
+    vm = _without_claim(vm) if is_held_for_revert(vm) else without_dead_claim(transaction, vm)
     if (move := vm.disks.move) is not None and move.switching:
         disk = next(each for each in vm.spec.disks if each.name == move.disk)
         if disk.volume is not None:

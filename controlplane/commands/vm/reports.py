@@ -55,6 +55,7 @@ from shared.derived.vm_properties import (
     attempt_generation,
     condition,
     disks_change,
+    is_held_for_revert,
     is_moving,
     is_watched,
     nodes_of,
@@ -335,7 +336,7 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         generation=report.generation,
         detail=_end_detail(vm, report),
     )
-    if vm.spec.power is Power.STOPPED or vm.deleting or falls_back:
+    if _is_end_wanted(vm) or falls_back:
         return vm
     if report.rebooted:
         return _after_reboot(vm)
@@ -343,6 +344,10 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         # The guest shut itself down: that becomes its desired state.
         return replace(vm, spec=replace(vm.spec, power=Power.STOPPED))
     return after_crash(transaction, vm, report.fault)
+
+
+def _is_end_wanted(vm: Vm) -> bool:
+    return vm.spec.power is Power.STOPPED or vm.deleting or is_held_for_revert(vm)
 
 
 def _after_reboot(vm: Vm) -> Vm:
@@ -369,7 +374,7 @@ def _end_event(vm: Vm, report: VmReport) -> str:
         return "vm.start_failed"
     if report.power is ObservedPower.SHUT_OFF:
         return "vm.shut_off"
-    expected = vm.spec.power is Power.STOPPED or vm.deleting
+    expected = _is_end_wanted(vm)
     if report.rebooted and not expected:
         return "vm.restarting"
     return "vm.stopped" if expected else "vm.crashed"

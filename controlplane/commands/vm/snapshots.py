@@ -117,20 +117,14 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
     def decide(self, transaction: Transaction) -> str:
         vm = changeable(transaction, self.vm_id)
         snapshot = snapshot_of(vm, self.snapshot_id)
-        attempt = vm.status.attempt
-        if attempt is not None and attempt.state is not AttemptState.ENDED:
+        if not has_ended(vm):
             raise StateConflict(
-                f"{vm.name!r} is or may be running: stop it first (novacron vm stop {vm.name})"
+                f"{vm.name!r} is or may be running: stop it first (novacron vm stop {vm.name}), "
+                "or revert with --restart"
             )
         now = files_of(vm.id, vm.spec, vm.disks)
-        saved, present = ({file.disk for file in files} for files in (snapshot.files, now))
-        # An update of a container has taken the old root disk out of its snapshots.
-        needed = {disk for disk in present if disk in saved or not is_container_root(vm.spec, disk)}
-        if saved != needed and not (snapshot.replaced and saved < present):
-            raise StateConflict(
-                f"{vm.name!r} has different disks than when {snapshot.name!r} was taken: attach "
-                "or detach volumes until they match"
-            )
+        saved = {file.disk for file in snapshot.files}
+        check_same_disks(vm, snapshot)
         notes = check_snapshot_firmware(transaction, vm, snapshot)
         state = with_new_overlays(vm, with_invalid_bitmaps(vm.disks), snapshot.files)
         # A restore of some disks has left the others alone.
@@ -150,6 +144,24 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
         if notes and (operation := transaction.find(Operation, operation_id)):
             transaction.put(replace(operation, notes=notes))
         return operation_id
+
+
+def has_ended(vm: Vm) -> bool:
+    """Return whether a VM's last attempt is proven over."""
+    return vm.status.attempt is None or vm.status.attempt.state is AttemptState.ENDED
+
+
+def check_same_disks(vm: Vm, snapshot: VmSnapshot) -> None:
+    """Raise StateConflict unless a VM has the disks that a revert to a snapshot needs."""
+    now = files_of(vm.id, vm.spec, vm.disks)
+    saved, present = ({file.disk for file in files} for files in (snapshot.files, now))
+    # An update of a container has taken the old root disk out of its snapshots.
+    needed = {disk for disk in present if disk in saved or not is_container_root(vm.spec, disk)}
+    if saved != needed and not (snapshot.replaced and saved < present):
+        raise StateConflict(
+            f"{vm.name!r} has different disks than when {snapshot.name!r} was taken: attach "
+            "or detach volumes until they match"
+        )
 
 
 def check_snapshot_firmware(

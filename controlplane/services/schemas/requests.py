@@ -155,6 +155,12 @@ class NewSnapshot(Struct, frozen=True, kw_only=True):
     quiesced: bool = False
 
 
+class RevertOrder(Struct, frozen=True, kw_only=True):
+    """``restart``: power the VM off if it is running, and start it after the revert."""
+
+    restart: bool = False
+
+
 # Fields of a VM that a patch must not contain.
 VM_IMMUTABLE = frozenset(
     {f"/{name}" for name in VmView.__struct_fields__ if name not in VmPatch.__struct_fields__}

@@ -29,7 +29,7 @@ from shared.derived.vm_properties import (
     migration_of,
     with_next_settings,
 )
-from shared.journals.kinds import Journal
+from shared.journals.kinds import ShownJournal
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.model import (
     Condition,
@@ -196,7 +196,7 @@ class OperationView(Struct, frozen=True, kw_only=True):
     cancellable: bool
     parent: str | None
     notes: tuple[str, ...]
-    details: Journal | None
+    details: ShownJournal | None
     trace: str
     waits: str
 
@@ -336,7 +336,7 @@ def operation_view(
         cancellable=is_cancellable(operation),
         parent=operation.parent,
         notes=operation.notes,
-        details=operation.saga,
+        details=operation.saga if isinstance(operation.saga, ShownJournal) else None,
         trace=operation.trace,
         waits=waits,
     )

@@ -20,13 +20,17 @@ from controlplane.services.schemas.requests import (
     InsertCdOrder,
     LimitOrder,
     NewSnapshot,
+    RevertOrder,
 )
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
+from controlplane.services.vm.reverts import revert_and_restart
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.parts.attachments import VmSnapshot
 from shared.parts.pools import DEFAULT_LIMITS
+
+_PLAIN_REVERT = RevertOrder()
 
 
 class SnapshotView(Struct, frozen=True, kw_only=True):
@@ -152,14 +156,20 @@ async def delete_snapshot(
 
 @needs(Permission.VMS_WRITE)
 async def revert_vm(
-    context: Context, principal: Principal, reference: str, snapshot: str
+    context: Context,
+    principal: Principal,
+    reference: str,
+    snapshot: str,
+    order: RevertOrder = _PLAIN_REVERT,
 ) -> OperationView:
-    """Start reverting a stopped VM's disks to a snapshot.
+    """Start reverting a VM's disks to a snapshot; without a restart, the VM must be stopped.
 
-    Raises Forbidden, NotFound, StateConflict, and what committing raises.
+    Raises Forbidden, NotFound, StateConflict, RevertRefused, and what committing raises.
     """
     vm = find_vm(context, principal, reference).record
     wanted = snapshot_of(vm, snapshot).id
+    if order.restart:
+        return await revert_and_restart(context, principal, vm, wanted)
     command = RevertVm(vm_id=vm.id, snapshot_id=wanted, by=principal.author)
     return await start_operation(context, command)
 

@@ -1,4 +1,4 @@
-"""Adds pools, volumes, one of them unused, I/O limits and a snapshot."""
+"""Adds pools, volumes, one of them unused, I/O limits and a snapshot with a revert."""
 
 from __future__ import annotations
 
@@ -38,6 +38,10 @@ async def _take_snapshot(builder: Builder) -> None:
     await builder.post("/vms/shop-web-1/snapshots", name="before-upgrade")
 
 
+async def _revert(builder: Builder) -> None:
+    await builder.post("/vms/shop-web-1/snapshots/before-upgrade/actions/revert", restart=True)
+
+
 async def _limit_disk(builder: Builder) -> None:
     path = "/vms/warehouse/disks/warehouse-data/actions/limit"
     await builder.post(path, ANALYTICS, iops=2000, mib_per_s=200)
@@ -48,4 +52,5 @@ STEPS = (
     Step(HISTORY_DAYS, _create_volumes),
     Step(5, _limit_disk),
     Step(5, _take_snapshot),
+    Step(4, _revert),
 )

@@ -58,6 +58,7 @@ I38 people's decisions    data_is_deleted_by_decision, guest_is_stopped_by_decis
 I39 addresses             address_has_one_guest
 I40 filters               filter_is_removed_by_decision
 I41 admission rules       denied_vm_is_not_recorded
+I42 reverts               revert_follows_the_end_of_the_guest, no_start_overtakes_a_revert
 """
 
 from __future__ import annotations
@@ -78,6 +79,7 @@ from tests.sim.invariants import (
     overlays,
     rebalances,
     records,
+    reverts,
     routers,
     sign_ons,
     standbys,
@@ -155,6 +157,8 @@ INVARIANTS: tuple[Invariant, ...] = (
     ceph_images.base_image_outlives_its_disks,
     clones.clone_is_its_original,
     disk_moves.moved_disk_keeps_its_data,
+    reverts.revert_follows_the_end_of_the_guest,
+    reverts.no_start_overtakes_a_revert,
     standbys.copy_is_the_disk,
     standbys.current_standby_can_start,
     standbys.standby_start_is_proven,

@@ -32,6 +32,6 @@ def backup_has_the_disks_alone(before: Replay, event: SimEvent) -> Iterator[str]
         # Those of a guest that runs from its backup are completed by the restore itself.
         # The refusal of a clone's snapshot is a change, too.
         is_refusal = claim.clones and vm.disks_before is not None
-        is_own = vm.disks.lazy or is_refusal or claim.moves
+        is_own = vm.disks.lazy or is_refusal or claim.moves or claim.reverts
         if vm.disks.change != record.disks.change and not is_own:
             yield f"the disks of {vm_id} change while {claim.operation} backs it up"

@@ -8,7 +8,12 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
-from shared.derived.vm_properties import attempt_generation, files_of, is_deleted
+from shared.derived.vm_properties import (
+    attempt_generation,
+    files_of,
+    is_deleted,
+    is_held_for_revert,
+)
 from shared.journals.migration import MigrationStage
 from shared.journals.selftests import SelftestJournal
 from shared.model import AttemptState, Node, Operation, Power, Record, Vm
@@ -318,7 +323,7 @@ class Replay:
             asked = self.restarts_asked.setdefault((vm.id, request.generation), {})
             asked[request.number] = None
         self._note_moves(vm)
-        if vm.deleting or vm.spec.power is Power.STOPPED:
+        if vm.deleting or vm.spec.power is Power.STOPPED or is_held_for_revert(vm):
             self.stoppable[vm.id, attempt_generation(vm)] = None
 
     def _note_moves(self, vm: Vm) -> None:

@@ -29,6 +29,7 @@ from tests.sim.invariants import (
     overlays,
     rebalances,
     records,
+    reverts,
     routers,
     sign_ons,
     standbys,
@@ -50,6 +51,7 @@ from tests.sim.planted import (
     overlay_networks,
     rebalancing,
     restoring,
+    reverting,
     routing,
     signing_on,
     standby_starts,
@@ -142,6 +144,7 @@ RESTARTS = SimulationSettings(
 )
 COPIES = replace(NO_LOSSES, copies_every=1, operations=20, faults=0, duration_s=200.0)
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
+REVERTS = replace(NO_LOSSES, reverts_every=1, operations=12, faults=0, duration_s=120.0)
 REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
 TPMS = replace(
     NO_LOSSES,
@@ -304,6 +307,11 @@ PLANTED: tuple[PlantedBug, ...] = (
         standbys.missing_minutes_are_kept,
         first=28,
         among=STANDBYS,
+    ),
+    PlantedBug(
+        reverting.revert_under_a_running_guest,
+        reverts.revert_follows_the_end_of_the_guest,
+        among=REVERTS,
     ),
     PlantedBug(copies_are_not_flushed, moves.owner_has_the_files, among=STOPPED_MOVES),
     PlantedBug(old_files_go_before_the_commit, guests.erased_was_deleted, among=STOPPED_MOVES),

@@ -46,6 +46,7 @@ from shared.derived.vm_properties import (
     AS_RECORDED,
     backup_tie,
     data_elsewhere,
+    is_held_for_revert,
     present_origins,
     unknown_node,
 )
@@ -145,7 +146,7 @@ def why_held(vm: Vm) -> str:
         return unknown_node(vm)
     if vm.status.backup is not None and vm.status.backup.restores:
         return f"{vm.status.backup.operation} is restoring its disks: wait for it to finish"
-    return ""
+    return backup_tie(vm) if is_held_for_revert(vm) else ""
 
 
 def why_no_start(vm: Vm, node: Node) -> str:

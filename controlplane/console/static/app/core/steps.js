@@ -60,6 +60,7 @@ const WORDS_OF_KIND = {
   "cluster.selftest clean": "deleting the test VMs",
   "vm.move_disk copy": "copying its disk",
   "vm.move_disk finish": "cleaning up",
+  "vm.revert_restart disks": "reverting its disks",
   "vm.clone copy": "copying the disks of the original",
   "vm.standby_start switch": "activating the standby copy",
   "import.copy copy": "reading its disks at the source",

@@ -14,6 +14,7 @@ const VERBS = {
   "vm.snapshot": "Take a snapshot of",
   "vm.delete_snapshot": "Delete a snapshot of",
   "vm.revert": "Revert",
+  "vm.revert_restart": "Revert and restart",
   "vm.remove_disk": "Remove a disk of",
   "vm.grow_disk": "Resize a disk of",
   "vm.limit_disk": "Limit a disk of",

@@ -41,8 +41,6 @@ export function SnapshotsTab({ vm }) {
   return h(
     Card,
     { title: "Snapshots", actions: take },
-    vm.status.phase !== "Stopped" &&
-      h("p", { class: "quiet" }, "To revert to a snapshot, shut the VM down first."),
     h(
       Table,
       { wraps: true, titles: ["Name", "Taken", "Disks", "Consistency", ""], label: "Snapshots" },
@@ -65,22 +63,8 @@ export function SnapshotsTab({ vm }) {
 
 /** @param {{vm: VmView, snapshot: SnapshotView, not: string}} props */
 function Actions({ vm, snapshot, not }) {
-  const isStopped = vm.status.phase === "Stopped";
   const path = `/vms/${vm.id}/snapshots/${snapshot.id}`;
-  const revert = () => {
-    const key = newKey();
-    ask({
-      title: `Revert to ${snapshot.name}?`,
-      text:
-        `Data that ${vm.name} wrote after this snapshot is lost, unless a later snapshot ` +
-        "contains it.",
-      verb: "Revert",
-      run: async () => {
-        await send("POST", `${path}/actions/revert`, {}, { key });
-        notifyRequested(`Revert of ${vm.name} to ${snapshot.name}`);
-      },
-    });
-  };
+  const revert = () => void openDialog((close) => h(RevertDialog, { vm, snapshot, close }));
   const remove = () => {
     const key = newKey();
     ask({
@@ -93,12 +77,7 @@ function Actions({ vm, snapshot, not }) {
   return [
     h(
       Button,
-      {
-        key: "revert",
-        not: not || (isStopped ? "" : "shut the VM down first"),
-        label: `Revert to ${snapshot.name}`,
-        onClick: revert,
-      },
+      { key: "revert", not, label: `Revert to ${snapshot.name}`, onClick: revert },
       "Revert",
     ),
     h(
@@ -107,6 +86,40 @@ function Actions({ vm, snapshot, not }) {
       "Delete",
     ),
   ];
+}
+
+/** @param {{vm: VmView, snapshot: SnapshotView, close: () => void}} props */
+function RevertDialog({ vm, snapshot, close }) {
+  const isStopped = vm.status.phase === "Stopped";
+  const [starts, setStarts] = useState(false);
+  const restart = starts || !isStopped;
+  const path = `/vms/${vm.id}/snapshots/${snapshot.id}/actions/revert`;
+  return h(FormDialog, {
+    title: `Revert to ${snapshot.name}?`,
+    verb: isStopped ? "Revert" : "Power off and revert",
+    fields: [],
+    close,
+    run: async (key) => {
+      await send("POST", path, restart ? { restart } : {}, { key });
+      notifyRequested(`Revert of ${vm.name} to ${snapshot.name}`);
+    },
+    draw: () => [
+      h(
+        "p",
+        { key: "loss" },
+        `Data that ${vm.name} wrote after this snapshot is lost, unless a later snapshot ` +
+          "contains it.",
+      ),
+      isStopped
+        ? h(CheckField, {
+            key: "start",
+            label: "Start the VM afterwards",
+            checked: starts,
+            onChange: setStarts,
+          })
+        : h("p", { key: "restart" }, "The VM is powered off, reverted and started again."),
+    ],
+  });
 }
 
 /** A name that sorts by time. */

@@ -1,0 +1,1 @@
+"""Commands on snapshots that take more than one change of a VM's disks."""
