@@ -929,9 +929,16 @@ class VmsResource(Resource):
         )
 
     def revert_snapshot(
-        self, vm: str, snapshot: str, **options: Unpack[OperationOptions]
+        self,
+        vm: str,
+        snapshot: str,
+        *,
+        restart: bool | UnsetType = UNSET,
+        **options: Unpack[OperationOptions],
     ) -> OperationView:
-        """Revert a stopped VM's disks to a snapshot.
+        """Revert a VM's disks to a snapshot; with restart, also power it off and start it.
+
+        ``restart``: power the VM off if it is running, and start it after the revert.
 
         ``POST /api/v1/vms/{vm}/snapshots/{snapshot}/actions/revert``
         """
@@ -939,7 +946,7 @@ class VmsResource(Resource):
             "POST",
             f"/api/v1/vms/{segment(vm)}/snapshots/{segment(snapshot)}/actions/revert",
             None,
-            {},
+            {"restart": restart},
             **options,
         )
 

@@ -414,6 +414,7 @@ export interface Bodies {
   "POST /vms/{}/cdroms/actions/insert": InsertCdOrderInput;
   "POST /vms/{}/cdroms/actions/eject": EjectCdOrderInput;
   "POST /vms/{}/snapshots": NewSnapshotInput;
+  "POST /vms/{}/snapshots/{}/actions/revert": RevertOrderInput;
   "POST /networks": NewNetworkInput;
   "PATCH /networks/{}": NetworkPatchInput;
   "POST /flavors": NewFlavorInput;
@@ -6191,6 +6192,11 @@ export interface RetainedTpmView {
   id: string;
   reason: string;
   replaced_at: string;
+}
+
+/** `restart`: power the VM off if it is running, and start it after the revert. */
+export interface RevertOrderInput {
+  restart?: boolean;
 }
 
 export interface RevokeOrderInput {
