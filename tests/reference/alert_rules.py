@@ -10,15 +10,14 @@ import re
 import textwrap
 from collections.abc import Iterator, Sequence
 
-from controlplane.features.alerts.rules import (
+from controlplane.features.alerts.rule import (
     FORECAST_PART,
     GAP_S,
-    RULE_BY_NAME,
-    RULES,
     SUMMARY_PART,
     AlertRule,
     Reduction,
 )
+from controlplane.features.alerts.rules import RULE_BY_NAME, RULES
 
 HEAD = """\
 ---

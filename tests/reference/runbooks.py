@@ -5,7 +5,8 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator
 
-from controlplane.features.alerts.rules import MINUTE_S, RULES, SUMMARY_PART, AlertRule
+from controlplane.features.alerts.rule import MINUTE_S, SUMMARY_PART, AlertRule
+from controlplane.features.alerts.rules import RULES
 from shared.records.alerts import Severity
 
 HEAD = """\

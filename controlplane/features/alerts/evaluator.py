@@ -14,14 +14,8 @@ from statistics import fmean, linear_regression
 
 from msgspec import Struct
 
-from controlplane.features.alerts.rules import (
-    FORECAST_PART,
-    GAP_S,
-    RULES,
-    AlertRule,
-    Reduction,
-    Subject,
-)
+from controlplane.features.alerts.rule import FORECAST_PART, GAP_S, AlertRule, Reduction, Subject
+from controlplane.features.alerts.rules import RULES
 from controlplane.telemetry.figure_table import FigureTable
 
 # Samples retained per window; Prometheus has more, which barely changes a mean or a trend line.

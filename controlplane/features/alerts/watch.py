@@ -14,7 +14,8 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from controlplane.features.alerts.alert import NO_LEADER, subject_of
 from controlplane.features.alerts.evaluator import Fault, RuleEvaluator
-from controlplane.features.alerts.rules import RULE_BY_NAME, RULES, AlertRule, Reduction, Subject
+from controlplane.features.alerts.rule import AlertRule, Reduction, Subject
+from controlplane.features.alerts.rules import RULE_BY_NAME, RULES
 from controlplane.ports.faults import FaultReport, SeenFault
 from controlplane.telemetry.figure_table import FigureTable
 from shared.records.alerts import ALERTS_OF_RULE_MAX, Alert

@@ -19,7 +19,8 @@ from msgspec.structs import replace
 
 from controlplane.cli.core.client import path_of
 from controlplane.features.alerts.reconcilers.alerts import RecordAlerts
-from controlplane.features.alerts.rules import RULE_BY_NAME, RULES, AlertRule
+from controlplane.features.alerts.rule import AlertRule
+from controlplane.features.alerts.rules import RULE_BY_NAME, RULES
 from controlplane.features.alerts.sender import GROUP_S, POLL_S
 from controlplane.features.alerts.watch import AlertWatch
 from controlplane.sessions.agent_sessions import AgentSessionSettings

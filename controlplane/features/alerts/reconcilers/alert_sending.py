@@ -22,7 +22,8 @@ from controlplane.features.alerts.commands.alert_deliveries import (
 )
 from controlplane.features.alerts.messages import MessageType
 from controlplane.features.alerts.notifications import Notice
-from controlplane.features.alerts.rules import RULE_BY_NAME, Reduction
+from controlplane.features.alerts.rule import Reduction
+from controlplane.features.alerts.rules import RULE_BY_NAME
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state import ClusterState
 from shared.records.alerts import GIVEN_UP, Alert, AlertRoute, Silence, known_labels
