@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.simulated.disks import SimulatedDisks
+from agent.simulated.driver import SimulatedDriver
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, NewSnapshot, NewVm, RevertOrder
@@ -43,8 +44,8 @@ async def snapshot(bench: StandbyBench, name: str) -> None:
     await bench.succeeds(take_snapshot(bench.cluster.context(), ADMIN, NAME, new))
 
 
-async def revert(bench: StandbyBench) -> OperationView:
-    return await revert_vm(bench.cluster.context(), ADMIN, NAME, "then", RevertOrder(restart=True))
+async def revert(bench: StandbyBench, name: str = "then") -> OperationView:
+    return await revert_vm(bench.cluster.context(), ADMIN, NAME, name, RevertOrder(restart=True))
 
 
 async def act(bench: StandbyBench, action: VmAction) -> OperationView:
@@ -88,6 +89,17 @@ def test_vm_runs_on_the_snapshot_and_on_its_cordoned_node(before: VmAction | Non
         assert (bench.node.name, bench.vm.status.crashes) == (home, 0)
 
     run(story, nodes=2)
+
+
+def test_vm_is_reverted_past_a_later_snapshot_and_back_to_it() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await prepare(bench)
+        await snapshot(bench, "later")
+        for name, content in (("then", THEN), ("later", SINCE)):
+            write(bench.node, bench.vm, {1: LATER})
+            assert await outcome(bench, await revert(bench, name)) == ("", VmPhase.RUNNING, content)
+
+    run(story, nodes=1)
 
 
 def test_every_reason_is_given_before_the_power_is_cut() -> None:
@@ -142,6 +154,22 @@ def test_vm_returns_to_its_power_and_data_if_the_node_refuses(
         assert error.detail.endswith("keeps its data: No space left on device")
 
     run(story, nodes=2)
+
+
+def test_failed_start_ends_the_operation_and_says_that_the_vm_was_reverted(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def refuse(*_: object, **__: object) -> None:
+        raise HypervisorError("QEMU has exited")
+
+    async def story(bench: StandbyBench) -> None:
+        await prepare(bench, ha=HaSpec(restart=False))
+        monkeypatch.setattr(SimulatedDriver, "start", refuse)
+        operation = await revert(bench)
+        assert await outcome(bench, operation) == ("hypervisor", VmPhase.STOPPED, THEN)
+        assert "was reverted, but cannot start" in str((await bench.ended(operation)).error)
+
+    run(story, nodes=1)
 
 
 @pytest.mark.parametrize(

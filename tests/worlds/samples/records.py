@@ -262,6 +262,7 @@ SAMPLES: tuple[Struct, ...] = (
         virtualization="kvm",
     ),
     queries.DestinationCheck(blockers=(FieldError("", "name_taken", "it is here already"),)),
+    queries.RevertCheck(blockers=(FieldError("", "disk_missing", "a volume is missing"),)),
     protocol.MigrationProgress(
         operation="op-k3f9q2000000000000000000cc",
         percent=41.5,
