@@ -1,4 +1,7 @@
-"""Records power requests for schedules, which never override one that came after their time."""
+"""Records power requests for schedules, which never override one that came after their time.
+
+Also records a node's refusal of a scheduled snapshot, so that its run tries again.
+"""
 
 from __future__ import annotations
 
@@ -7,10 +10,12 @@ from datetime import UTC, datetime, timedelta
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.state import ClusterState
 from shared.derived.states import vm_phase
-from shared.model import Vm, VmPhase
-from shared.parts.schedule_marks import ScheduleMarks
+from shared.model import Problem, Vm, VmPhase
+from shared.parts.attachments import DiskState
+from shared.parts.schedule_marks import ScheduleMarks, SnapshotRefusal
 from shared.records.vm_schedules import VmSchedule
 
 # As in cron: a clock that goes back by more was wrong, and the times that it recorded are void.
@@ -19,6 +24,8 @@ CLOCK_STEP_MAX = timedelta(hours=3)
 # What has happened earlier than its time by more than this is undone. Two leaders that the nodes'
 # clocks do not contradict differ by less.
 EARLY_MAX = timedelta(minutes=5)
+# Of a node's message, which the records of a VM and its schedules hold.
+_REFUSAL_CHARS_MAX = 300
 
 
 def last_power_request(vm: Vm, now: datetime) -> datetime:
@@ -51,3 +58,15 @@ def has_shutdown_mark(records: Transaction | ClusterState, vm: Vm) -> bool:
 
 def is_off_by_schedule(records: Transaction | ClusterState, vm: Vm) -> bool:
     return has_shutdown_mark(records, vm) and vm_phase(vm) is VmPhase.STOPPED
+
+
+def with_refused_snapshot(transaction: Transaction, vm: Vm, before: DiskState, why: Problem) -> Vm:
+    """Return a VM with its node's refusal of the change from ``before``, if a schedule made it."""
+    had, has = ({(s.id, s.schedule) for s in state.snapshots} for state in (before, vm.disks))
+    is_scheduled = any(schedule for _, schedule in had ^ has)
+    if vm.scheduled is None or not is_scheduled or not has_level(transaction, REVIEW_LEVEL):
+        return vm
+    untaken = {schedule for _, schedule in has - had}
+    taken = {key: at for key, at in vm.scheduled.snapshots.items() if key not in untaken}
+    refusal = SnapshotRefusal(at=transaction.now, why=why.detail[:_REFUSAL_CHARS_MAX])
+    return replace(vm, scheduled=replace(vm.scheduled, snapshots=taken, refusal=refusal))

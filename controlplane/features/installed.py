@@ -131,7 +131,9 @@ INSTALLED: dict[str, OnFirstUse | None] = {
         ports=(MemberStarts,),
         figures=("novacron_vm_group_degraded",),
     ),
-    "schedules": OnFirstUse(records=(VmSchedule,), paths=("schedules",)),
+    "schedules": OnFirstUse(
+        records=(VmSchedule,), paths=("schedules",), figures=("novacron_vms_with_missed_snapshots",)
+    ),
     "traces": ALWAYS,
     "federation": OnFirstUse(
         records=(Cell, CellToken, HubCopy, HubKey, Membership),

@@ -141,6 +141,10 @@ FIGURES: dict[str, tuple[tuple[str, ...], str]] = {
         "VMs whose newest standby copy is older than four replication intervals, or whose only "
         "copies are on their own node.",
     ),
+    "novacron_vms_with_missed_snapshots": (
+        ("tenant", "schedule", "cause"),
+        "VMs that got no snapshot in the last two runs of a schedule, by cause.",
+    ),
     "novacron_undelivered_seconds": (
         ("receiver", "name", "cause"),
         "Lag of a sink or cluster webhook, by cause; 0 if the cause does not apply.",

@@ -26,6 +26,8 @@ class ScheduleRun(Struct, frozen=True, kw_only=True, gc=False):
 
     ``waiting`` says by VM id why some must wait. ``swept``: all other VMs are done. ``undoes``:
     the clock was corrected at ``at``, and the run reverts the starts and shutdowns of later times.
+    ``missed`` has the VMs that still lack this run's snapshot and got none in the run before, each
+    with the number of runs in a row that it has missed.
     """
 
     action: ScheduledAction
@@ -34,6 +36,7 @@ class ScheduleRun(Struct, frozen=True, kw_only=True, gc=False):
     waiting: dict[str, str] = {}
     swept: bool = False
     undoes: bool = False
+    missed: dict[str, int] = {}
 
     @property
     def is_open(self) -> bool:

@@ -24,6 +24,7 @@ from controlplane.commands.operations import (
     record_done,
 )
 from controlplane.commands.reservations import check_volume_unreserved, holder_name
+from controlplane.commands.schedule_marks import with_refused_snapshot
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.tpm import replace_firmware, undo_replacement
 from controlplane.commands.transaction import Author, Transaction
@@ -355,7 +356,8 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         if vm.disks_before.tpm_replaced:
             undo_replacement(transaction, vm.id)
         return _with_refused_change(vm, refused)
-    return _rolled_back(transaction, vm, vm.disks_before)
+    marked = with_refused_snapshot(transaction, vm, vm.disks_before.state, report.disk_fault)
+    return _rolled_back(transaction, marked, vm.disks_before)
 
 
 def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:

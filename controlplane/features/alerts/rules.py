@@ -361,6 +361,19 @@ RULES: tuple[AlertRule, ...] = (
         summary="VMs of tenant {tenant} with overdue replication (standby {standby}): {value}",
     ),
     AlertRule(
+        name="snapshots_missed",
+        figure="novacron_vms_with_missed_snapshots",
+        by=("tenant", "schedule", "cause"),
+        above=0,
+        # The run that has just begun may take the snapshot.
+        for_s=MINUTE_S,
+        severity=Severity.WARNING,
+        summary=(
+            "VMs of tenant {tenant} that have missed two snapshots of schedule {schedule} "
+            "({cause}): {value}"
+        ),
+    ),
+    AlertRule(
         name="events_undelivered",
         figure="novacron_undelivered_seconds",
         by=("receiver", "name", "cause"),

@@ -8,6 +8,7 @@ from functools import partial
 from controlplane.commands.schedule_marks import has_shutdown_mark
 from controlplane.features.schedules.commands.steps import selects
 from controlplane.features.schedules.commands.times import next_times
+from controlplane.features.schedules.services.misses import cause_of, missing_vms
 from controlplane.features.schedules.services.selection import vms_of_tenant
 from controlplane.services.context import Context, Scope
 from controlplane.services.issue import NAME, Issue
@@ -59,7 +60,16 @@ def _issues_of(context: Context, schedule: VmSchedule, *, is_unmatched: bool) ->
         yield issue(code=idle, detail="has no time within a year", remedy=remedy)
     elif is_unmatched:
         yield issue(code=idle, detail="selects no VM", remedy=f"label VMs, or {show}")
-    if (run := schedule.run) is not None and run.waiting:
+    if (run := schedule.run) is not None and (missing := missing_vms(context.state, schedule)):
+        vm, count = max(missing, key=lambda pair: pair[1])
+        why = run.waiting.get(vm.id) or cause_of(context.state, vm, context.clock.now()).value
+        yield issue(
+            code=FindingCode.SCHEDULE_DELAYED,
+            detail="keeps missing the snapshots of some VMs",
+            own=f": {vm.name} has missed {count} in a row: {why}",
+            remedy=show,
+        )
+    elif run is not None and run.waiting:
         yield issue(
             code=FindingCode.SCHEDULE_DELAYED,
             detail=f"has to delay the {run.action.value} of some VMs",

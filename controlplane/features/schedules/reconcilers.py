@@ -97,7 +97,25 @@ class RunSchedules:
             self._next[schedule_id] = schedule, at
             await asyncio.sleep(0)
         if (at is not None and at <= now) or self._was_early(schedule, now):
-            await self._term.applier.submit(BeginRun(schedule_id=schedule_id))
+            unserved = await self._unserved(schedule)
+            await self._term.applier.submit(BeginRun(schedule_id=schedule_id, unserved=unserved))
+
+    async def _unserved(self, schedule: VmSchedule) -> tuple[str, ...]:
+        """Return the VMs for which a schedule's run has yet to take a snapshot."""
+        run, state = schedule.run, self._term.state
+        if run is None or not (schedule.snapshot and run.is_open):
+            return ()
+        at, queue = self._queues.get(schedule.id, (None, []))
+        planner, unserved = Planner(state, schedule, self._term.clock.now()), []
+        for count, entry in enumerate(
+            queue if at == run.at else await self._new_queue(schedule), 1
+        ):
+            vm = state.find(Vm, entry.vm_id)
+            if vm is not None and planner.lacks_snapshot(vm) and planner.step(vm) is not None:
+                unserved.append(vm.id)
+            if count % VMS_PER_SLICE == 0:
+                await asyncio.sleep(0)
+        return tuple(unserved)
 
     def _was_early(self, schedule: VmSchedule, now: datetime) -> bool:
         """Return whether the clock has stayed before the time of the schedule's last run."""
@@ -125,18 +143,25 @@ class RunSchedules:
             await asyncio.gather(*(self._take(schedule, entry, step) for entry, step in together))
         blocked = [entry for entry in queue if entry.obstacle][:LISTED_VMS_MAX]
         waiting = {entry.vm_id: entry.obstacle for entry in blocked}
-        noted = replace(run, waiting=waiting, swept=len(blocked) == len(queue))
+        left = (state.find(Vm, entry.vm_id) for entry in queue if entry.vm_id in run.missed)
+        missed = {vm.id: run.missed[vm.id] for vm in left if vm and planner.lacks_snapshot(vm)}
+        noted = replace(run, waiting=waiting, swept=len(blocked) == len(queue), missed=missed)
         if noted != run:
             await self._term.applier.submit(NoteProgress(schedule_id=schedule.id, run=noted))
 
     async def _new_queue(self, schedule: VmSchedule) -> list[_Entry]:
-        """Return a run's VMs by priority. One that gets the labels later waits for the next run."""
+        """Return a run's VMs by priority, after those that have missed the last run.
+
+        One that gets the labels later waits for the next run.
+        """
         run = schedule.run
         if run is not None and run.swept:
             return [_Entry(vm_id) for vm_id in run.waiting]
-        by_priority: dict[int, list[_Entry]] = {}
+        missed = {} if run is None else run.missed
+        by_priority: dict[tuple[bool, int], list[_Entry]] = {}
         async for vm in selected_vms(self._term.state, schedule):
-            by_priority.setdefault(-vm.spec.ha.priority, []).append(_Entry(vm.id))
+            rank = vm.id not in missed, -vm.spec.ha.priority
+            by_priority.setdefault(rank, []).append(_Entry(vm.id))
         return [entry for priority in sorted(by_priority) for entry in by_priority[priority]]
 
     async def _plan(
@@ -155,10 +180,11 @@ class RunSchedules:
                 await asyncio.sleep(0)
             vm = self._term.state.find(Vm, entry.vm_id)
             step = None if vm is None else planner.step(vm)
-            # A deletion that the node has refused is tried again in the next run.
+            # Below schema level 7, a node's refusal is not recorded: the next run deletes again.
             if vm is None or step is None or (step.snapshot_id and step == entry.taken):
                 continue
             entry.obstacle = step.obstacle or entry.refusal
+            entry.taken = None if step.obstacle else entry.taken
             is_on_disks = step.action in (Action.TAKE_SNAPSHOT, Action.DELETE_SNAPSHOT)
             slot = step.action, (vm.status.node or "") if is_on_disks else schedule.id
             waits = step.obstacle or now_s < entry.retry_s

@@ -8,6 +8,7 @@ from unittest.mock import patch
 
 import pytest
 
+from agent.storage.disk_changes import DiskChanges
 from controlplane.commands.vm import vms as vm_commands
 from controlplane.features.schedules.commands import steps
 from controlplane.features.schedules.schemas import NewSchedule
@@ -18,6 +19,7 @@ from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import DiskSpec, Power
+from shared.records.alerts import Alert
 from tests.sim.bench import run
 from tests.sim.disaster import Disaster
 from tests.worlds.sim.schedules import DEV, OFFICE, call, change_leader, jump, running, start, vm
@@ -135,6 +137,49 @@ def test_planted_bug_of_a_deletion_by_name_is_found():
         pytest.raises(AssertionError, match="wrong snapshots"),
     ):
         hours(0)
+
+
+def test_long_rotation_stays_bounded_and_recovers_when_merges_continue():
+    keep = 3
+
+    async def merge_nothing(self, desired):
+        return True
+
+    async def story(bench):
+        hourly = NewSchedule(name="hourly", labels=DEV, snapshot=True, every_s=3600, keep=keep)
+        await start(bench, hourly, "db", disks=(DiskSpec(name="root", size_gib=1),))
+        node, state = node_of(bench, "db"), bench.cluster.leading().state
+
+        def is_up_to_date():
+            snapshots, now = vm(bench, "db").disks.snapshots, bench.cluster.clock.now()
+            return len(snapshots) <= keep and snapshots[-1].name == f"hourly-{now:%Y%m%d-%H}00z"
+
+        def alerts():
+            found = (stored.record for stored in state.all_of(Alert))
+            return [alert for alert in found if alert.rule == "snapshots_missed"]
+
+        async def next_hour():
+            jump(bench, (bench.cluster.clock.now().hour + 1) % 24)
+            await asyncio.sleep(5)
+            return len(node.found().volumes)
+
+        async def rotate(hours):
+            for _ in range(hours):
+                assert await next_hour() <= keep + 2
+                assert is_up_to_date()
+
+        await rotate(48)
+        with patch.object(DiskChanges, "merge_unneeded", merge_nothing):
+            files = [await next_hour() for _ in range(3 * steps.UNMERGED_MAX)]
+            assert max(files) <= keep + 2 + steps.UNMERGED_MAX
+            assert not is_up_to_date()
+            await bench.until(alerts, look_s=5)
+            assert [alert.labels["cause"] for alert in alerts()] == ["files not merged"]
+        await bench.until(is_up_to_date, look_s=5)
+        await bench.until(lambda: not alerts(), 900, look_s=5)
+        await rotate(10)
+
+    run(story, nodes=1)
 
 
 def evening_with_an_open_run():

@@ -4,12 +4,18 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
-from shared.parts.schedule_marks import ScheduleMarks
+from shared.parts.schedule_marks import ScheduleMarks, SnapshotRefusal
 from shared.parts.schedules import Weekday
 from shared.records.vm_schedules import ScheduledAction, ScheduleRun, VmSchedule
 
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
-MARKS = ScheduleMarks(power_at=AT, shut_down_in=2, snapshots={"schedule-1": AT}, started=True)
+MARKS = ScheduleMarks(
+    power_at=AT,
+    shut_down_in=2,
+    snapshots={"schedule-1": AT},
+    started=True,
+    refusal=SnapshotRefusal(at=AT, why="the pool is full"),
+)
 VM_SCHEDULE = VmSchedule(
     id="schedule-1",
     name="office",
@@ -38,5 +44,6 @@ VM_SCHEDULE = VmSchedule(
         waiting={"vm-3": "its node is unreachable"},
         swept=True,
         undoes=True,
+        missed={"vm-3": 2},
     ),
 )

@@ -119,10 +119,12 @@ class BeginRun(Struct, frozen=True, kw_only=True):
     """Begins the run for the latest time that has come, unless it has had one.
 
     That ends the previous run. After a correction of the clock, it begins the run that undoes what
-    was done too early. Raises NotFound, StateConflict.
+    was done too early. ``unserved`` are the VMs that got no snapshot in the previous run. Raises
+    NotFound, StateConflict.
     """
 
     schedule_id: str
+    unserved: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> None:
         if is_recovering(transaction.cluster()):
@@ -135,6 +137,8 @@ class BeginRun(Struct, frozen=True, kw_only=True):
         elif (due := last_time(schedule, now)) is not None and due.at > schedule.after:
             is_peak = schedule.vm_group is not None
             run = ScheduleRun(action=due.action, at=due.at, skipped=schedule.skips, swept=is_peak)
+            if schedule.run is not None and has_level(transaction, REVIEW_LEVEL):
+                run = _with_misses(run, schedule.run, self.unserved)
             schedule = replace(schedule, after=due.at, run=run, skips=())
         else:
             return
@@ -152,6 +156,14 @@ class NoteProgress(Struct, frozen=True, kw_only=True):
         schedule = transaction.find(VmSchedule, self.schedule_id)
         if schedule is not None and schedule.run is not None and schedule.run.at == self.run.at:
             transaction.put(replace(schedule, run=self.run))
+
+
+def _with_misses(run: ScheduleRun, previous: ScheduleRun, unserved: tuple[str, ...]) -> ScheduleRun:
+    """Return a new run that counts the misses of the previous one, and has their reasons."""
+    longest_first = sorted(unserved, key=lambda vm_id: -previous.missed.get(vm_id, 0))
+    missed = {vm_id: previous.missed.get(vm_id, 0) + 1 for vm_id in longest_first[:LISTED_VMS_MAX]}
+    waiting = {vm_id: why for vm_id, why in previous.waiting.items() if vm_id in missed}
+    return replace(run, missed=missed, waiting=waiting)
 
 
 def _undoing_run(schedule: VmSchedule, now: datetime) -> ScheduleRun:

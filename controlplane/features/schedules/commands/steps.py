@@ -21,8 +21,16 @@ from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.snapshots import SNAPSHOTS_MAX, DeleteSnapshot, TakeSnapshot
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.state import ClusterState
+from shared.derived.disk_merges import has_mergeable_files, mergeable_pairs
 from shared.derived.states import VmAction, check_action, vm_phase
-from shared.derived.vm_properties import attempt_generation, disks_change, is_watched
+from shared.derived.vm_properties import (
+    PLACED,
+    attempt_generation,
+    condition,
+    disks_change,
+    is_watched,
+    may_have_run,
+)
 from shared.model import Node, Power, Vm, VmPhase
 from shared.parts.attachments import VmSnapshot
 from shared.parts.guest_requests import GuestRequest, RequestKind
@@ -36,8 +44,10 @@ ASK_S = 600.0
 MAKE_UP = timedelta(hours=5)
 # A start or a merge delays those of other VMs for at most this long.
 SLOT_HOLD = timedelta(minutes=1)
-# Files that libvirt refuses to merge would lengthen a disk's backing chain for ever.
+# Files that a node does not merge would lengthen a disk's backing chain for ever.
 UNMERGED_MAX = 8
+# After a node has refused a change. Each try is an operation, and may freeze the guest's disks.
+REFUSAL_PAUSE = timedelta(minutes=5)
 # Of a VM, after a schedule has taken its snapshot: a restore in place needs one more.
 SCHEDULED_SNAPSHOTS_MAX = SNAPSHOTS_MAX - 1
 
@@ -100,7 +110,7 @@ class Planner:
         if not selects(self._schedule, vm) or vm.id in self._run.skipped:
             return None
         if self._run.action is ScheduledAction.SNAPSHOT:
-            step = self._snapshot_step(vm)
+            step = self._unless_refused(vm, self._snapshot_step(vm))
         elif self._run.undoes:
             step = self._undo_step(vm)
         elif (requested := last_power_request(vm, self._now)) >= self._run.at:
@@ -142,24 +152,45 @@ class Planner:
         # Until its node has answered, the guest may be off already.
         return Step(Action.UNMARK, obstacle=_open_request(vm))
 
+    def lacks_snapshot(self, vm: Vm) -> bool:
+        """Return whether a VM's node has yet to take this run's snapshot; not while it is off."""
+        if not (can_snapshot(vm) or _is_restarting(vm)):
+            return False
+        before = vm.disks if vm.disks_before is None else vm.disks_before.state
+        known = {snapshot.id for snapshot in before.snapshots}
+        is_unconfirmed = any(own.id not in known for own in own_snapshots(self._schedule, vm))
+        return is_unconfirmed or not self._is_taken(vm)
+
+    def _is_taken(self, vm: Vm) -> bool:
+        return (vm.scheduled or ScheduleMarks()).snapshots.get(self._schedule.id) == self._run.at
+
+    def _unless_refused(self, vm: Vm, step: Step | None) -> Step | None:
+        """Return a step on a VM's disks, which waits if its node has just refused one."""
+        refusal = None if vm.scheduled is None else vm.scheduled.refusal
+        if step is None or refusal is None or abs(self._now - refusal.at) >= REFUSAL_PAUSE:
+            return step
+        return Step(step.action, obstacle=f"its node has refused the last try: {refusal.why}")
+
     def _snapshot_step(self, vm: Vm) -> Step | None:
-        schedule, unmerged = self._schedule, _unmerged_files(vm)
-        own = own_snapshots(schedule, vm)
-        is_taken = (vm.scheduled or ScheduleMarks()).snapshots.get(schedule.id) == self._run.at
+        own, is_taken = own_snapshots(self._schedule, vm), self._is_taken(vm)
         if is_taken and disks_change(vm):
             before = vm.disks if vm.disks_before is None else vm.disks_before.state
             is_deletion = len(before.snapshots) > len(vm.disks.snapshots)
             action = Action.DELETE_SNAPSHOT if is_deletion else Action.TAKE_SNAPSHOT
-            return Step(action, in_progress=True)
+            if self._is_recent(vm.updated_at):
+                return Step(action, in_progress=True)
+            return Step(action, obstacle="its node has not confirmed the last change of its disks")
         if surplus := self._surplus(vm, own):
             return Step(Action.DELETE_SNAPSHOT, surplus[0].id)
         if is_taken:
-            merges = unmerged > 0 and vm.status.fault is None and self._is_recent(vm.updated_at)
+            may_merge = vm.status.fault is None and self._is_recent(vm.updated_at)
+            merges = may_merge and has_mergeable_files(vm.disks)
             return Step(Action.DELETE_SNAPSHOT, in_progress=True) if merges else None
         if not can_snapshot(vm):
-            return None
-        if unmerged >= UNMERGED_MAX:
-            why = "files of deleted snapshots are not being merged: stop the VM once to merge them"
+            why = f"it is {vm_phase(vm).value}"
+            return Step(Action.TAKE_SNAPSHOT, obstacle=why) if _is_restarting(vm) else None
+        if is_merge_stalled(vm):
+            why = f"files of deleted snapshots are not being merged: see novacron vm show {vm.name}"
             return Step(Action.TAKE_SNAPSHOT, obstacle=why)
         if len(vm.disks.snapshots) >= SCHEDULED_SNAPSHOTS_MAX:
             hold = restore_hold(self._records.cluster())
@@ -193,9 +224,23 @@ def can_snapshot(vm: Vm) -> bool:
     return is_on and bool(vm.spec.disks) and vm.adoption is None
 
 
-def _unmerged_files(vm: Vm) -> int:
-    longest = max((len(disk.files) for disk in vm.disks.files), default=1)
-    return longest - 1 - len(vm.disks.snapshots)
+def _is_restarting(vm: Vm) -> bool:
+    """Return whether a VM with data on its disks is meant to run, and has the capacity for it."""
+    placed = condition(vm, PLACED)
+    is_wanted = vm.spec.power is not Power.STOPPED and (placed is None or placed.status)
+    return is_wanted and may_have_run(vm) and bool(vm.spec.disks) and vm.adoption is None
+
+
+def is_merge_stalled(vm: Vm) -> bool:
+    """Return whether so many files of a disk wait for a merge that it gets no further one.
+
+    Files at which snapshots branch after a revert cannot be merged, and do not count.
+    """
+    return any(
+        len(disk.files) > UNMERGED_MAX
+        and sum(1 for _ in mergeable_pairs(vm.disks, disk.files)) >= UNMERGED_MAX
+        for disk in vm.disks.files
+    )
 
 
 def _open_request(vm: Vm) -> str:

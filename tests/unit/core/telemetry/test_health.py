@@ -43,6 +43,7 @@ OF_FEATURES = (
     *("novacron_order_due", "novacron_undelivered_seconds", "novacron_cloud_unreachable"),
     *("novacron_cloud_limit_used_percent", "novacron_cloud_deletions_stuck"),
     *("novacron_cloud_creations_unconfirmed", "novacron_event_rule_disabled"),
+    "novacron_vms_with_missed_snapshots",
 )
 
 DEVICE = PowerDevice(agent="fence_ipmilan", address="192.0.2.9")

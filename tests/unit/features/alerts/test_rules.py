@@ -45,6 +45,7 @@ NAMES = {
     "resource": "memory",
     "tenant": "red",
     "standby": "db",
+    "schedule": "hourly",
     "import": "web",
     "receiver": "webhook",
     "cause": "down",
