@@ -17,6 +17,7 @@ class ScheduleRun(Struct, frozen=True):
     waiting: dict[str, str] = {}
     swept: bool = False
     undoes: bool = False
+    missed: dict[str, int] = {}
 
 
 class ScheduledTime(Struct, frozen=True):

@@ -68,6 +68,8 @@ groups:
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_overdue_standby
         expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:vms_with_missed_snapshots
+        expr: max by (tenant, schedule, cause) (last_over_time(novacron_vms_with_missed_snapshots[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:undelivered_seconds
         expr: max by (receiver, name, cause) (last_over_time(novacron_undelivered_seconds[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:budget_used_percent
@@ -370,6 +372,15 @@ groups:
         annotations:
           summary: "VMs of tenant {{ $labels.tenant }} with overdue replication (standby {{ $labels.standby }}): {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/standby-overdue.md
+      - alert: NovaCronSnapshotsMissed
+        expr: novacron:vms_with_missed_snapshots > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "VMs of tenant {{ $labels.tenant }} that have missed two snapshots of schedule {{ $labels.schedule }} ({{ $labels.cause }}): {{ $value |
+            printf `%.0f` }}"
+          runbook_url: docs/runbooks/snapshots-missed.md
       - alert: NovaCronEventsUndelivered
         expr: novacron:undelivered_seconds > 0
         for: 10m

@@ -6411,7 +6411,9 @@ export interface SchedulePlan {
 /**
  * The work for the scheduled time `at`; it leaves out the VMs in `skipped`. `waiting` says by VM
  * id why some must wait. `swept`: all other VMs are done. `undoes`: the clock was corrected at
- * `at`, and the run reverts the starts and shutdowns of later times.
+ * `at`, and the run reverts the starts and shutdowns of later times. `missed` has the VMs that
+ * still lack this run's snapshot and got none in the run before, each with the number of runs in
+ * a row that it has missed.
  */
 export interface ScheduleRun {
   action: ScheduledAction;
@@ -6420,6 +6422,7 @@ export interface ScheduleRun {
   waiting: Record<string, string>;
   swept: boolean;
   undoes: boolean;
+  missed: Record<string, number>;
 }
 
 /**
