@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 from controlplane.commands.snapshot.restarts import UNREACHABLE, RevertAndRestart
+from controlplane.commands.tpm import tpm_of
+from controlplane.commands.vm.snapshots import snapshot_of
+from controlplane.encryption import decrypt_tpm
 from controlplane.sagas.revert import REVERTING
 from controlplane.services.context import Context, Principal
 from controlplane.services.dry_run import dry_run
@@ -14,6 +17,7 @@ from shared.derived.states import VmAction
 from shared.errors import FieldError, NovacronError, RevertRefused, Unavailable
 from shared.messages.queries import Query, QueryKind, RevertCheck
 from shared.model import Vm
+from shared.records.tpm import SavedFirmware
 from shared.runtime.codec import unpack
 
 
@@ -33,12 +37,34 @@ async def revert_and_restart(
         await dry_run(context, command)
     except RevertRefused as refused:
         reasons = refused.errors
+    reasons += _check_tpm(context, principal, vm, snapshot_id)
     if UNREACHABLE not in reasons:
         reasons += await _ask_scheduler(context, principal, vm)
         reasons += await _ask_node(context, principal, vm, snapshot_id)
     if reasons:
         raise RevertRefused(reasons)
     return await start_operation(context, command)
+
+
+def _check_tpm(
+    context: Context, principal: Principal, vm: Vm, snapshot_id: str
+) -> tuple[FieldError, ...]:
+    """Return why the start would wait for a TPM state. Without the snapshot's, the VM's stays."""
+    if not vm.spec.hardware.tpm:
+        return ()
+    saved = context.state.find(SavedFirmware, snapshot_of(vm, snapshot_id).firmware)
+    if saved is not None and saved.firmware.tpm is not None:
+        try:
+            decrypt_tpm(context.encryptor, saved.firmware.tpm)
+        except NovacronError as error:
+            detail = f" ({error})" if principal.sees_cell else ""
+            why = f"the snapshot's TPM state cannot be decrypted{detail}: ask an administrator"
+            return (FieldError("", "tpm_state_missing", f"{why}, or choose another snapshot"),)
+    elif tpm_of(context.state, vm.id).current.is_missing:
+        why = "the snapshot has no TPM state, and the VM's is missing: restore a backup, or accept"
+        remedy = f"an empty TPM (novacron vm reset-tpm {vm.name})"
+        return (FieldError("", "tpm_state_missing", f"{why} {remedy}"),)
+    return ()
 
 
 async def _ask_scheduler(context: Context, principal: Principal, vm: Vm) -> tuple[FieldError, ...]:

@@ -1,4 +1,7 @@
-"""Tests a revert with a restart, and what happens to it meanwhile; sagas' tests kill its leader."""
+"""Tests a revert with a restart and what happens to it meanwhile, and snapshots of lost nodes.
+
+The tests of sagas kill a revert's leader.
+"""
 
 from __future__ import annotations
 
@@ -10,20 +13,23 @@ from msgspec.structs import replace
 
 from agent.simulated.disks import SimulatedDisks
 from agent.simulated.driver import SimulatedDriver
+from controlplane.commands.vm import reports
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, NewSnapshot, NewVm, RevertOrder
 from controlplane.services.schemas.views import OperationView
-from controlplane.services.vm.disks import revert_vm, take_snapshot
+from controlplane.services.vm.disks import delete_snapshot, revert_vm, take_snapshot
 from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
 from shared.derived.states import VmAction, vm_phase
-from shared.errors import HypervisorError, RevertRefused, StateConflict
+from shared.errors import HypervisorError, RecordUnreadable, RevertRefused, StateConflict
 from shared.model import DiskSpec, OperationState, Power, VmPhase
 from shared.parts.hardware import HardwareSpec
 from shared.parts.spec_parts import HaSpec
+from shared.records.tpm import TpmState, TpmVersion
 from tests.sim.bench import ADMIN
+from tests.sim.components.encryptor import PlainEncryptor
 from tests.sim.disaster import Disaster
-from tests.sim.kept_backups import contents, write
+from tests.sim.kept_backups import PutRecords, contents, write
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
 from tests.worlds.sim.node_loss import SHARED, confirm, until_silent
@@ -121,6 +127,39 @@ def test_every_reason_is_given_before_the_power_is_cut() -> None:
         assert bench.node.found().running
 
     run(story, nodes=2)
+
+
+def test_undecryptable_tpm_state_refuses_before_the_power_is_cut(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def refuse(*_: object) -> bytes:
+        raise RecordUnreadable("it is damaged")
+
+    async def story(bench: StandbyBench) -> None:
+        await prepare(bench, hardware=HardwareSpec(tpm=True))
+        monkeypatch.setattr(PlainEncryptor, "decrypt", refuse)
+        with pytest.raises(RevertRefused, match="it is damaged") as refused:
+            await revert(bench)
+        assert [error.code for error in refused.value.errors] == ["tpm_state_missing"]
+        assert (bench.vm.status.backup, data(bench)) == (None, SINCE)
+
+    run(story, nodes=1)
+
+
+def test_missing_tpm_state_refuses_a_snapshot_that_has_none() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await prepare(bench, hardware=HardwareSpec(tpm=True))
+        await bench.succeeds(act(bench, VmAction.STOP))
+        await bench.settled()
+        vm, leading = bench.vm, bench.cluster.leading()
+        assert leading is not None
+        disks = replace(vm.disks, snapshots=(replace(vm.disks.snapshots[0], firmware=""),))
+        missing = TpmState(id=vm.id, current=TpmVersion(used=True, generation=99))
+        await leading.leader.apply(PutRecords((replace(vm, disks=disks), missing)), 5)
+        with pytest.raises(RevertRefused, match="reset-tpm"):
+            await revert(bench)
+
+    run(story, nodes=1)
 
 
 def test_stopped_vm_that_could_not_start_is_not_reverted() -> None:
@@ -242,6 +281,50 @@ def test_ha_restart_follows_the_loss_of_the_node(
         await bench.until_running_beside(lost, 30)
         lost.boot()
         assert await outcome(bench, operation) == expected
+
+    run(story, nodes=2)
+
+
+@pytest.mark.parametrize("overlays", ["missing", "one missing", "written"])
+@pytest.mark.parametrize("change", ["take", "delete"])
+def test_ha_restart_completes_an_unconfirmed_change_of_snapshots(
+    change: str, overlays: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await prepare(bench, (*SHARED, replace(SHARED[0], name="data")))
+        lost, context = bench.node, bench.cluster.context()
+        storage, pool = lost.state.storage, SHARED[0].pool
+        if overlays != "written":
+            lost.lose_power()
+        with monkeypatch.context() as patch:
+            patch.setattr(reports, "with_disk_report", lambda _, vm, __: vm)  # A lost report.
+            if change == "take":
+                await take_snapshot(context, ADMIN, NAME, NewSnapshot(name="later"))
+            else:
+                await delete_snapshot(context, ADMIN, NAME, "then")
+            await bench.until(lambda: bench.vm.disks_before is not None)
+            *_, lower, top = bench.vm.disks.files[0].files
+            if overlays == "written":
+                await bench.until(lambda: top in storage.pool(pool))
+                write(lost, bench.vm, {1: LATER})
+                lost.lose_power()
+            elif overlays == "one missing":
+                storage.pool(pool)[top], storage.over[pool, top] = 1, lower
+            await until_silent(bench, lost)
+        assert bench.vm.disks_before is not None
+        await confirm(bench, lost)
+        await bench.until_running_beside(lost, 30)
+        lost.boot()
+        await bench.settled()
+        newest = LATER if overlays == "written" else SINCE
+        assert [blocks[1] for blocks in contents(bench.node, bench.vm).values()] == [newest] * 2
+        assert len(bench.vm.disks.snapshots) == (2 if change == "take" else 0)
+        if change == "take":
+            assert await outcome(bench, await revert(bench, "later")) == (
+                "",
+                VmPhase.RUNNING,
+                SINCE,
+            )
 
     run(story, nodes=2)
 
