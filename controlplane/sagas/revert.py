@@ -14,6 +14,7 @@ from datetime import timedelta
 from controlplane.commands.operations import REVERT_RESTART, end_operation, start_outcome
 from controlplane.commands.sagas import Effect, unchanged
 from controlplane.commands.snapshot.restarts import (
+    allow_start,
     give_up,
     is_claimed,
     journal_of,
@@ -89,7 +90,7 @@ async def _await_disks(context: StepContext) -> Outcome:
     if vm.disks.rewound != journal.change:
         return _end(_why_not_reverted(vm, is_lost=node is None), give_up)
     if vm.status.disk_change >= journal.change:
-        return Done(free_vm)
+        return Done(allow_start)
     if node is None and is_claimed(vm, operation):
         return Writes(free_vm)  # The node of an HA restart makes the revert before the start.
     if _is_overdue(context):

@@ -87,7 +87,7 @@ class RevertAndRestart(Struct, frozen=True, kw_only=True, tag="revert_and_restar
         open_saga(transaction, replace(operation, generation_floor=vm.status.generation))
         transaction.audit(REVERT_RESTART, vm.id, self.by, vm.tenant)
         transaction.event("vm.stop_requested", vm.id, self.by, tenant=vm.tenant)
-        vm = without_restart(with_power_request(transaction, vm))
+        vm = without_restart(vm if was_stopped else with_power_request(transaction, vm))
         claim = BackupClaim(operation=operation.id, node=journal.node, reverts=True)
         status = replace(vm.status, backup=claim, crashes=0, not_before=None)
         if was_stopped:
@@ -129,6 +129,13 @@ def record_revert(transaction: Transaction, operation: Operation) -> Operation:
         transaction.put(replace(change, parent=operation.id))
         operation = replace(operation, notes=(*operation.notes, *change.notes))
     return replace(operation, saga=replace(journal, change=reverted.disks.change))
+
+
+def allow_start(transaction: Transaction, operation: Operation) -> Operation:
+    """End the claim on a reverted VM. Until now, a stopped one has kept its scheduled start."""
+    if journal_of(operation).was_stopped:
+        put_vm(transaction, with_power_request(transaction, transaction.vm(operation.target)))
+    return free_vm(transaction, operation)
 
 
 def give_up(transaction: Transaction, operation: Operation) -> Operation:
