@@ -5,6 +5,7 @@ The fence applies fencing tokens; it has no part in powering off nodes. It store
 - the highest *term* seen, so that a deposed leader's orders are refused;
 - each VM's highest accepted *revision*, so that a delayed desired state is refused;
 - each VM's highest used *generation*, so that a start permit is used at most once;
+- each VM's last resumed revert, so that a snapshot's memory is loaded at most once after it;
 - the progress of migrations, disk moves and file fetches, for recovery after a crash;
 - the last boots with their hardware, so that a copy of this state is recognized as one.
 
@@ -136,6 +137,10 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     # The source generation of the last outgoing migration, until the guest is seen to run here.
     sent: int = 0
     tpm: TpmFacts = TpmFacts()
+    # The last generation that was defined in order to load a snapshot's memory.
+    loading_generation: int = 0
+    # The disk change of the last revert whose memory a guest may have run with.
+    resumed_revert: int = 0
 
 
 class VmForgotten(Struct, frozen=True, tag="forgotten"):
@@ -229,6 +234,14 @@ class Fence:
     async def record_restart(self, vm_id: str, generation: int) -> None:
         """Persist that a generation is started again; 0 once its guest runs."""
         await self._change(vm_id, lambda facts: replace(facts, restarting=generation))
+
+    async def record_loading(self, vm_id: str, generation: int) -> None:
+        """Persist that a generation starts from a snapshot's memory, before it is defined."""
+        await self._change(vm_id, lambda facts: replace(facts, loading_generation=generation))
+
+    async def use_memory(self, vm_id: str, revert: int) -> None:
+        """Persist that a revert's memory is used, before its guest runs: never load it again."""
+        await self._change(vm_id, lambda facts: replace(facts, resumed_revert=revert))
 
     async def record_departed(self, vm_id: str, generation: int) -> None:
         """Persist that another tool has migrated a generation away; 0 once that is resolved."""

@@ -103,6 +103,10 @@ async def delete_copies(
     With ``disks`` also those that only the files' own headers name: the record of a VM that has
     moved as one file has no others. Files whose record a cluster restore has lost stay.
     """
+    if order.memory:
+        from agent.storage.memory_snapshots import MemorySnapshots
+
+        await MemorySnapshots(hypervisor).delete(order.memory)
     here = await files_here(hypervisor, desired, order)
     files = [PoolFile(pool=pool, name=name) for pool, name in here]
     if disks is not None and not desired.adopted:

@@ -77,6 +77,7 @@ Raise with context, ``from`` the cause; the loop that handles an error logs it, 
     │   ├── GuestSilent           409  no qemu-guest-agent answers
     │   ├── DiskMissing                a disk of a VM that has run: never recreated
     │   ├── SwitchUnavailable          a node cannot connect overlay NICs now: try again
+    │   ├── MemoryUnloadable      409  a start cannot resume from a snapshot's memory
     │   ├── TpmStateMissing       409  no usable state of the VM's TPM exists
     │   └── DiskElsewhere         409  the guest's latest data is in a file that others made
     ├── Disconnected              503  the peer of a stream has gone
@@ -317,6 +318,14 @@ class RevertRefused(FieldErrors):
         super().__init__("the VM cannot be reverted and restarted, and was left as it is", errors)
 
 
+class SnapshotRefused(FieldErrors):
+    code = "snapshot_refused"
+    http_status = 409
+
+    def __init__(self, errors: tuple[FieldError, ...]) -> None:
+        super().__init__("the snapshot cannot be taken", errors)
+
+
 class RestoreRefused(FieldErrors):
     code = "restore_refused"
     http_status = 409
@@ -551,6 +560,11 @@ class DiskElsewhere(HypervisorError):
     """Lasts until an operator brings the disk back; the start permit stays unused meanwhile."""
 
     code = "disk_elsewhere"
+    http_status = 409
+
+
+class MemoryUnloadable(HypervisorError):
+    code = "memory_unloadable"
     http_status = 409
 
 

@@ -24,7 +24,7 @@ from shared.journals.kinds import Journal
 from shared.journals.migration import Leftover, MigrationClaim
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
-from shared.parts.attachments import DiskOrigin, DiskState, Port
+from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, Port
 from shared.parts.cloud_instance import CloudInstance
 from shared.parts.containers import ContainerSpec, NextImage, ProgramStatus
 from shared.parts.cpu_models import CpuModel
@@ -373,6 +373,7 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     # ``NodeRecovery.vms``, this is written at every schema level: release 0.7 ignores it.
     unrecorded_nics: UnrecordedVm | None = None
     program: ProgramStatus | None = None
+    resume: PendingResume | None = None
 
 
 class Vm(Record, frozen=True, kw_only=True):

@@ -33,6 +33,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.records.pools",
         "shared.journals.rebalancing",
         "shared.derived.sharing",
+        "shared.derived.snapshot_memory",
         "shared.parts.spec_parts",
         "shared.derived.states",
         "shared.parts.taints",

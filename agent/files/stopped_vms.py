@@ -22,6 +22,7 @@ from agent.hypervisor.port import Hypervisor
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_obstacles import merged_by_others
 from agent.storage.interrupted_merges import check_chains
+from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import files_of
 from shared.errors import (
@@ -65,8 +66,12 @@ class StoppedVmFiles:
         await self._check_stopped(desired)
         await self._check_newest(desired)
         names = {disk.pool for disk in desired.spec.disks if disk.name in order.disks}
+        memory = local_memory_files(desired.disks, order.shared_pools)
+        names.update(file.pool for file in memory)
         pools = {name: await self._disks.content(name) for name in sorted(names)}
         files = tuple(dict.fromkeys(_files(desired, order.disks, pools)))
+        there = (file for file in memory if file.name in pools[file.pool].sizes_bytes)
+        files += tuple(MovedFile(pool=file.pool, name=file.name) for file in there)
         variables = await self._uefi_variables(desired) if order.for_move else b""
         tpm = None
         if order.for_move and has_tpm(desired):

@@ -21,6 +21,7 @@ from agent.hypervisor.disk_plan import (
     SkippedFile,
     WantedDisk,
 )
+from shared.derived.snapshot_memory import is_memory_file
 from shared.derived.vm_properties import all_files
 from shared.errors import HypervisorError
 from shared.messages.file_orders import FileCopy
@@ -246,7 +247,8 @@ class GuestDisks(Protocol):
 async def read_pools(disks: GuestDisks, desired: Desired) -> dict[str, PoolVolumes]:
     """Return the volumes of each pool that has files of a VM."""
     files = all_files(desired.vm_id, desired.spec, desired.disks)
-    return await read_near(disks, (*files, *desired.disks.discarded))
+    discarded = (file for file in desired.disks.discarded if not is_memory_file(file.name))
+    return await read_near(disks, (*files, *discarded))
 
 
 async def read_near(disks: GuestDisks, files: Collection[PoolFile]) -> dict[str, PoolVolumes]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Callable, Collection, Mapping
-from typing import Protocol
+from typing import TYPE_CHECKING, Protocol
 
 from msgspec import Struct
 
@@ -37,6 +37,9 @@ from shared.parts.nic_places import NicPlaces
 from shared.parts.ovn import OvnFacts
 from shared.parts.spec_parts import Firmware
 from shared.parts.virtualization import KvmFinding
+
+if TYPE_CHECKING:
+    from agent.hypervisor.memory import GuestMemory
 
 # The firmware writes several variables in a row, and a part of them may not boot.
 UEFI_QUIET_S = 2.0
@@ -249,6 +252,9 @@ class Hypervisor(Protocol):
 
     @property
     def tpm(self) -> GuestTpms: ...
+
+    @property
+    def memory(self) -> GuestMemory: ...
 
     @property
     def pools(self) -> NodePools: ...

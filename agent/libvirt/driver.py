@@ -10,6 +10,7 @@ from __future__ import annotations
 import functools
 import random
 from collections.abc import Collection, Mapping
+from typing import TYPE_CHECKING
 
 import libvirt
 from msgspec.structs import replace
@@ -80,6 +81,9 @@ from shared.parts.ovn import OvnFacts
 from shared.parts.virtualization import EMULATION, KvmFinding
 from shared.runtime.clock import Clock
 from shared.runtime.tasks import until_one_ends
+
+if TYPE_CHECKING:
+    from agent.hypervisor.memory import GuestMemory
 
 # After these, the reason for a guest's last end no longer counts.
 _BEGINNINGS = (REBOOTED, libvirt.VIR_DOMAIN_EVENT_STARTED, libvirt.VIR_DOMAIN_EVENT_UNDEFINED)
@@ -221,10 +225,19 @@ class LibvirtDriver:
         await self._link.act(define)
         self._states.forget(definition.name)
 
+    @functools.cached_property
+    def memory(self) -> GuestMemory:
+        from agent.libvirt.disks.memory_files import LibvirtMemory
+
+        return LibvirtMemory(self._link, self._pools, self.disks, self._launch)
+
     async def start(self, name: str, generation: int) -> None:
+        await self._launch(name, generation, libvirt_domains.start)
+
+    async def _launch(self, name: str, generation: int, act: libvirt_domains.DomainAct) -> None:
         def start(domain: libvirt.virDomain) -> None:
             end_helper(domain.connect(), name)
-            self._starts.start(domain, generation)
+            self._starts.start(domain, generation, act)
             checkpoints.delete_broken(domain)
 
         try:

@@ -179,6 +179,9 @@ class MigrationDestination:
         """
         for pool, volume in await files_here(self._hypervisor, desired, order):
             raise StateConflict(f"pool {pool!r} already has a volume {volume!r} here")
+        for file in order.memory:
+            if file.name in await self._hypervisor.volumes(file.pool):
+                raise StateConflict(f"pool {file.pool!r} already has a volume {file.name!r} here")
 
     async def _undefine_earlier(self, desired: Desired, order: MigrationOrder) -> None:
         domain = await self._hypervisor.domain(desired.domain_name)

@@ -22,7 +22,7 @@ from agent.hypervisor.port import Hypervisor
 from agent.migration_order import delete_copies, relay_name
 from agent.storage.image_cache import ImageCopies
 from shared.errors import HypervisorError, NovacronError
-from shared.messages.file_orders import FetchFiles
+from shared.messages.file_orders import FetchFiles, FileCopy
 from shared.messages.protocol import Desired, FilesOffer, MigrationOrder, MigrationProgress
 from shared.records.images import ImageOrder
 from shared.text.units import MIB
@@ -134,7 +134,10 @@ class FileFetches:
             vm=desired.vm_id,
             peer=order.peer,
             offer=offer,
-            files=backing_files(desired, order.copied),
+            files=(
+                *backing_files(desired, order.copied),
+                *(FileCopy(original=file, copy=file) for file in order.memory),
+            ),
         )
         clear = partial(delete_copies, self._hypervisor, desired, order)
         fetch = _Fetch(order.generation, FileFetch(files, clear, report_progress))

@@ -31,6 +31,7 @@ from agent.simulated.facts import simulated_facts as simulated_facts
 from agent.simulated.firewalls import SimulatedFirewalls
 from agent.simulated.guest import SimulatedDomain, active, check_generation
 from agent.simulated.images import SimulatedImages
+from agent.simulated.memory_files import SimulatedMemory
 from agent.simulated.migration import SimulatedMigration
 from agent.simulated.node import SimulatedNodeState
 from agent.simulated.pools import SimulatedPools
@@ -95,6 +96,7 @@ class SimulatedDriver:
             state.domains, state.storage, state.fabric, state.address, self._call
         )
         self.tpm = SimulatedTpms(state.tpms, self._call)
+        self.memory = SimulatedMemory(state, self._call)
         self.firewalls = SimulatedFirewalls(state, self._call)
         self.backups = SimulatedBackups(state, self._call)
         self.standbys = SimulatedStandbys(state, self._call)

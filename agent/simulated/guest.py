@@ -103,6 +103,8 @@ class SimulatedDomain:
 
     # They have the addresses that its guest is given when it starts.
     ports: tuple[Port, ...] = ()
+    # The ``SavedGuest`` that it was started from.
+    loaded_from: object = None
 
     def __init__(
         self,

@@ -53,10 +53,10 @@ def check_parts(state: SimulatedNodeState, definition: DomainDefinition) -> None
     state.check_devices(definition)
 
 
-def start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
+def check_start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
+    """Raise HypervisorError if libvirt would refuse to start a domain's QEMU."""
     if domain.is_active():
         raise HypervisorError(f"domain {domain.name!r} is already running")
-    assert domain.spec is not None, "its generation was checked, so it is ours"
     for file in domain.disks.values():
         try:
             state.check_readable(file)
@@ -73,6 +73,11 @@ def start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
         except HypervisorError:
             domain.end(ObservedPower.CRASHED)
             raise
+
+
+def start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
+    check_start(state, domain)
+    assert domain.spec is not None, "its generation was checked, so it is ours"
     if domain.spec.hardware.tpm:
         try:
             state.tpms.boot(domain.uuid)

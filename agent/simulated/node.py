@@ -7,12 +7,14 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Callable, Mapping
+from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from agent.hypervisor.definitions import DefinedNic
 from agent.hypervisor.disk_names import disk_target
+from agent.hypervisor.memory import MemoryProgress
 from agent.hypervisor.network_names import recorded_bridge
 from agent.hypervisor.ovn_faults import OvnFault, cannot_connect, with_faults
 from agent.hypervisor.pool_space import PoolSpace
@@ -51,6 +53,16 @@ class OpenCapture(Struct, frozen=True):
     generation: int
     blocks: Mapping[PoolFile, Mapping[int, int]]
     done_at: float
+
+
+class MemoryJob(Protocol):
+    """A snapshot with memory in progress."""
+
+    def progress(self) -> MemoryProgress: ...
+
+    def abort(self, why: str) -> None: ...
+
+    def interrupt(self) -> None: ...
 
 
 class SimulatedNodeState:
@@ -100,6 +112,7 @@ class SimulatedNodeState:
         self.migrated_away: dict[str, bool] = {}
         self.backups: dict[str, OpenBackup] = {}
         self.captures: dict[str, OpenCapture] = {}
+        self.memory_jobs: dict[str, MemoryJob] = {}
         self._observer: Callable[[str], None] = _ignore
 
     def add_pool(self, pool: PoolFacts) -> None:
@@ -294,6 +307,8 @@ class SimulatedNodeState:
             arrival.arrive(domain, paused=False)
 
     def _end_migrations(self) -> None:
+        for job in list(self.memory_jobs.values()):
+            job.interrupt()
         for domain in list(self.domains.values()):
             if domain.migration is None:
                 continue

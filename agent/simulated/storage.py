@@ -6,7 +6,7 @@ It outlives domains and drivers, as files do. Nodes that share a pool have the s
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Iterator, MutableMapping
-from typing import TypeVar
+from typing import Any, TypeVar
 
 from msgspec import Struct
 
@@ -30,6 +30,8 @@ class VolumeContent(Struct):
 
     blocks: dict[int, int] = {}
     checkpoints: dict[str, set[int]] = {}
+    # The ``SavedGuest`` in a complete memory file.
+    memory: Any = None
 
 
 class VolumeMap(MutableMapping[VolumeKey, T]):

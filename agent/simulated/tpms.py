@@ -72,6 +72,13 @@ class NodeTpms:
     def is_dead(self, uuid: str) -> bool:
         return self._runs(uuid) and uuid not in self._loaded
 
+    def save(self, uuid: str) -> bytes | None:
+        """Return the state that goes into a memory file."""
+        return self._loaded.get(uuid) if self._runs(uuid) else None
+
+    def load(self, uuid: str, content: bytes) -> None:
+        self._write(uuid, content)
+
     def send(self, uuid: str, destination: NodeTpms) -> None:
         if uuid in self._loaded:
             destination._write(uuid, self._loaded[uuid])

@@ -15,6 +15,7 @@ Runs under the VM's lock and never waits long: the reconciler polls for what lib
 from __future__ import annotations
 
 import logging
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -42,6 +43,7 @@ from agent.storage.interrupted_merges import ChainRepairs
 from agent.storage.live_merges import LiveMerges
 from shared.derived.disk_merges import held_files
 from shared.derived.problems import problem, problem_of
+from shared.derived.snapshot_memory import is_memory_file, memory_to_write
 from shared.errors import (
     DiskElsewhere,
     HypervisorError,
@@ -51,6 +53,9 @@ from shared.errors import (
 from shared.messages.protocol import Desired, Intent
 from shared.model import Problem
 from shared.parts.attachments import PoolFile
+
+if TYPE_CHECKING:
+    from agent.storage.memory_snapshots import MemorySnapshots
 
 log = logging.getLogger(__name__)
 
@@ -71,6 +76,8 @@ class Outcome(Struct, frozen=True):
     irreversible: bool = False
     # One message for each discarded file that was not deleted, because others need it.
     retained_files: tuple[str, ...] = ()
+    # The size of the memory file that the change has written.
+    memory_mib: int = 0
 
 
 class DiskChanges:
@@ -105,12 +112,17 @@ class DiskChanges:
             lambda vm_id: self.outcome(vm_id).merged,
         )
 
+    @property
+    def memory(self) -> MemorySnapshots:
+        return self._steps.memory
+
     def outcome(self, vm_id: str) -> Outcome:
         return self._outcomes.get(vm_id, Outcome())
 
     def forget(self, vm_id: str) -> None:
         self._outcomes.pop(vm_id, None)
         self._steps.clear_detach_deadline(vm_id)
+        self._steps.forget_memory(vm_id)
         self.drift.forget(vm_id)
         self.live_merges.forget(vm_id)
         self.precedence.on_vm_gone(vm_id)
@@ -201,7 +213,8 @@ class DiskChanges:
         if holds_files and await self.is_merging(desired):
             return False
         used = await used_volumes(self._disks, desired)
-        discarded = tuple(file for file in desired.disks.discarded if file not in used)
+        memory = tuple(file for file in desired.disks.discarded if is_memory_file(file.name))
+        discarded = tuple(f for f in desired.disks.discarded if f not in used and f not in memory)
         try:
             # Raises if a discarded file cannot be deleted. This check comes first: once the guest
             # writes to a new file, the change can no longer be refused.
@@ -221,9 +234,12 @@ class DiskChanges:
             if runs or desired.intent is not Intent.REMOVE:
                 raise HypervisorUnavailable(f"its disks will be checked again: {error}") from error
         retained_files = await self._delete(desired, discarded)
+        retained_files += await self.memory.delete(memory) if memory else ()
+        written = memory_to_write(desired.disks)
+        memory_mib = await self.memory.finish(desired, written, runs=runs) if written else 0
         if not desired.disks_final:
             await self._fence.ask_for_disks(desired.vm_id, ())
-        self._end(desired, None, await self._retained_gib(desired), retained_files)
+        self._end(desired, None, await self._retained_gib(desired), retained_files, memory_mib)
         if holds_files:
             await self.merge_unneeded(
                 desired
@@ -288,6 +304,7 @@ class DiskChanges:
         fault: Problem | None,
         retained: dict[str, int] | None = None,
         retained_files: tuple[str, ...] = (),
+        memory_mib: int = 0,
     ) -> None:
         self._steps.clear_detach_deadline(desired.vm_id)
         # The leader ignores merged files during a change, so the report on its end repeats them.
@@ -298,6 +315,7 @@ class DiskChanges:
             merged,
             retained_gib=retained,
             retained_files=retained_files,
+            memory_mib=memory_mib,
         )
 
     async def _retained_gib(self, desired: Desired) -> dict[str, int]:

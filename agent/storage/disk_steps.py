@@ -10,6 +10,7 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections.abc import Callable
+from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -41,6 +42,7 @@ from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
 from agent.storage.interrupted_merges import ChainRepairs
 from agent.storage.unfinished_overlays import unfinished_overlay
+from shared.derived.snapshot_memory import memory_to_write
 from shared.errors import (
     DiskElsewhere,
     HypervisorError,
@@ -49,6 +51,9 @@ from shared.errors import (
 from shared.messages.protocol import Desired
 from shared.parts.attachments import PoolFile
 from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+if TYPE_CHECKING:
+    from agent.storage.memory_snapshots import MemorySnapshots
 
 log = logging.getLogger("agent.storage.disk_changes")
 
@@ -82,6 +87,19 @@ class DiskSteps:
         self._merged = merged
         self._guard = DriftGuard(disks, fence)
         self._detach_until_s: dict[str, float] = {}
+        self._memory: MemorySnapshots | None = None
+
+    @property
+    def memory(self) -> MemorySnapshots:
+        if self._memory is None:
+            from agent.storage.memory_snapshots import MemorySnapshots
+
+            self._memory = MemorySnapshots(self._hypervisor)
+        return self._memory
+
+    def forget_memory(self, vm_id: str) -> None:
+        if self._memory is not None:
+            self._memory.forget(vm_id)
 
     def clear_detach_deadline(self, vm_id: str) -> None:
         self._detach_until_s.pop(vm_id, None)
@@ -206,7 +224,7 @@ class DiskSteps:
             raise HypervisorUnavailable(f"its disks cannot be read: {error}") from error
 
     async def _apply(self, desired: Desired, step: DiskStep) -> bool:
-        """Execute a step; return False for a detach, which the guest completes later."""
+        """Execute a step; return False for a detach or a memory snapshot, which end later."""
         name, generation = desired.domain_name, desired.generation
         match step:
             case Attach(disk):
@@ -218,6 +236,10 @@ class DiskSteps:
                 quiesced = is_quiesced_snapshot(desired.disks)
                 wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
                 sizes = {disk.files[-1]: disk.size_gib for disk in wanted}
+                if (memory := memory_to_write(desired.disks)) is not None:
+                    await self._markers.check_new_disks([memory.file.pool])
+                    await self.memory.begin(desired, memory, files, sizes)
+                    return False
                 await self._disks.switch_to_overlays(
                     name, generation, files, quiesced=quiesced, sizes_gib=sizes
                 )

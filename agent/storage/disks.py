@@ -22,6 +22,8 @@ from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_moves import DiskMoves
 from agent.storage.image_cache import ImageCopies
 from agent.storage.stopped_merges import StoppedMerges
+from shared.derived.problems import problem
+from shared.derived.snapshot_memory import is_memory_file, memory_files, memory_to_write
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
     files_of,
@@ -30,6 +32,7 @@ from shared.derived.vm_properties import (
     is_container_root,
     own_files,
     volume_name,
+    written_files,
 )
 from shared.errors import (
     DiskMissing,
@@ -102,6 +105,10 @@ class Disks:
             return False
         if desired.vm_id in self._copying or not await self._create_from_images(desired):
             return False
+        memory = memory_to_write(desired.disks)
+        if memory is not None and memory.generation == desired.generation:
+            # Its guest has rebooted, and may have written more before it gets the overlays.
+            await self._hypervisor.delete_volume(memory.file.pool, memory.file.name)
         await self.changes.prepare(desired)
         if desired.has_run or any(disk.volume is not None for disk in desired.spec.disks):
             await self.changes.drift.check_newest(desired)
@@ -120,6 +127,8 @@ class Disks:
         if not runs and (move is not None or self.changes.is_pending(desired)):
             await self.changes.chains.repair(desired)
         if desired.disks_change:
+            if not runs and memory_to_write(desired.disks) and self.changes.is_pending(desired):
+                await self._refuse_unsaved(desired)
             await self.moves.switch(desired, runs=runs)
             return await self.changes.apply(desired, runs=runs)
         self.changes.forget_refusal(desired.vm_id)
@@ -134,6 +143,14 @@ class Disks:
         if move is not None:
             is_done = await self.moves.copy(desired, move, runs=runs)
         return is_done and is_clean
+
+    async def _refuse_unsaved(self, desired: Desired) -> None:
+        """Refuse a snapshot with memory whose guest has ended before it got an overlay."""
+        for file in written_files(desired.vm_id, desired.spec, desired.disks):
+            if file.name in await self._hypervisor.volumes(file.pool):
+                return
+        why = "the guest stopped before its memory was saved, so no snapshot was taken"
+        self.changes.refuse(desired, problem("memory_not_saved", why))
 
     async def before_resume(self, desired: Desired) -> None:
         """Do what has to precede the next writes of a paused guest."""
@@ -170,8 +187,13 @@ class Disks:
             # A volume that stays is recorded from now on as the last change left it.
             await self.changes.apply(desired, runs=False)
         owned = own_files(desired.vm_id, desired.spec, desired.disks)
+        memory = [file for file in desired.disks.discarded if is_memory_file(file.name)]
         caution = Caution.ALL_POOLS if desired.adopted else Caution.POSSIBLE
-        retained = await self._hypervisor.delete_unused(owned, caution, vm_id=desired.vm_id)
+        retained = await self._hypervisor.delete_unused(
+            owned.difference(memory), caution, vm_id=desired.vm_id
+        )
+        if memory := [*memory, *memory_files(desired.disks)]:
+            retained += await self.changes.memory.delete(memory)
         if not desired.has_run:
             for _, disk in _disks_from_images(desired):
                 await self._pool.clear(disk.pool, first_file(desired.vm_id, disk))

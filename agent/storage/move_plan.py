@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.hypervisor.image_pool import image_of_file
+from shared.derived.snapshot_memory import memory_files
 from shared.derived.vm_properties import disk_of_file, files_of, files_with_snapshots
 from shared.errors import DiskMissing
 from shared.messages.file_orders import FileCopy
@@ -33,6 +34,7 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
     The files themselves say what lies below them: the record learns of a merge only afterwards.
     """
     recorded = files_with_snapshots(desired.vm_id, desired.spec, desired.disks, move.disk)
+    recorded += tuple(file.name for file in memory_files(desired.disks))
     there = [n for n in move.names if n in recorded and n in source.sizes_bytes]
     lacking = {move.files[-1].original} | {source.below.get(name, "") for name in there}
     if lost := sorted(lacking.intersection(recorded).difference(there)):

@@ -59,6 +59,7 @@ class VmActions:
         is_paused = domain is not None and domain.power is ObservedPower.PAUSED
         if is_paused and action in (Action.RESUME, Action.ASK_TO_SHUT_DOWN):
             await self._disks.before_resume(desired)
+            await self._starts.before_run(desired)
         if action is Action.START:
             return await self._start(desired, is_new=domain is None)
         if action is Action.PAUSE:

@@ -54,6 +54,7 @@ from agent.vm.vm_reports import VmReports
 from agent.vm.workers import WORKERS, VmWorkers
 from agent.workqueue import WorkQueue
 from shared.derived.problems import problem_of
+from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import ports_of
 from shared.errors import (
@@ -406,6 +407,8 @@ class VmReconciler:
             if self._starts.follow(desired, domain):
                 self._queue.add_after(desired.vm_id, START_POLL_S)
                 return
+            if await self._awaits_memory(desired, domain):
+                return
             if await self._adoptions.repair(desired, domain):
                 continue
             await self._tpms.observe(desired, domain)
@@ -448,15 +451,25 @@ class VmReconciler:
             f"{desired.name} did not reach its desired state in {STEPS_MAX} steps"
         )
 
+    async def _awaits_memory(self, desired: Desired, domain: DomainInfo | None) -> bool:
+        """Return whether libvirt is writing a guest's memory; it then accepts little but a stop."""
+        memory = memory_to_write(desired.disks)
+        if memory is None or (action := self._plan(desired, domain)) is Action.STOP:
+            return False
+        yields = action not in (Action.SETTLED, Action.RESUME, Action.CONFLICT)
+        if not await self._disks.changes.memory.supervise(desired, memory, domain, yields=yields):
+            return False
+        self._reporter.report_state(desired, domain, action)
+        self._queue.add_after(desired.vm_id, DISKS_PERIOD_S)
+        return True
+
+    def _plan(self, desired: Desired, domain: DomainInfo | None) -> Action:
+        facts, shutdown = self._fence.facts(desired.vm_id), self._power_requests.shutdown_state
+        return next_action(desired, domain, facts, self._node.boot_id, shutdown(desired))
+
     async def _next_action(self, desired: Desired, domain: DomainInfo | None) -> Action | None:
         """Return the next action; None if the VM waits until it is queued again."""
-        planned = next_action(
-            desired,
-            domain,
-            self._fence.facts(desired.vm_id),
-            self._node.boot_id,
-            self._power_requests.shutdown_state(desired),
-        )
+        planned = self._plan(desired, domain)
         if planned in (Action.SETTLED, Action.REBOOT, Action.RESET):
             await self.own_reboots.arm(domain)
         action = await self._io_pauses.filter(planned, desired, domain)

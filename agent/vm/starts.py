@@ -61,12 +61,17 @@ class Starts:
                 await put_seed(self._hypervisor, desired)
             if is_new or desired.uefi_restored or await is_nvram_lost(self._hypervisor, desired):
                 await put_uefi_variables(self._hypervisor, desired)
+            loads = not has_seed and await self._prepare_load(desired)
             definition = definition_of(desired, desired.generation)
             elsewhere = self._disks.changes.drift.elsewhere(desired.vm_id)
             await self._hypervisor.define(replace(definition, elsewhere=elsewhere))
             await self._fence.use_generation(desired.vm_id, desired.generation)
             self._fence.check(desired.term, desired.vm_id, desired.revision)
-            await self._hypervisor.start(desired.domain_name, desired.generation)
+            if loads:
+                await self._load(desired)
+            else:
+                await self.before_run(desired)
+                await self._hypervisor.start(desired.domain_name, desired.generation)
             self._health.note_start()
         except (HypervisorUnavailable, DiskElsewhere, TpmStateMissing):
             raise  # try again: the outcome is unknown, or an operator has to act first
@@ -77,6 +82,29 @@ class Starts:
             else:
                 self._note_failure(desired, error)
         return True
+
+    async def before_run(self, desired: Desired) -> None:
+        """Persist that a guest is about to run, if a snapshot's memory is outdated by that."""
+        if desired.resume is not None:
+            await self._fence.use_memory(desired.vm_id, desired.resume.change)
+
+    async def _prepare_load(self, desired: Desired) -> bool:
+        if desired.resume is None:
+            if self._fence.facts(desired.vm_id).loading_generation == desired.generation:
+                await self._fence.record_loading(desired.vm_id, 0)  # It boots after all.
+            return False
+        from agent.vm.memory_loads import prepare_load
+
+        return await prepare_load(self._hypervisor, self._fence, desired)
+
+    async def _load(self, desired: Desired) -> None:
+        """Resume the guest from memory. If this is interrupted, it resumes like any paused one."""
+        from agent.vm.memory_loads import load_memory
+
+        await load_memory(self._hypervisor, desired)
+        self._fence.check(desired.term, desired.vm_id, desired.revision)
+        await self.before_run(desired)
+        await self._hypervisor.resume(desired.domain_name, desired.generation)
 
     def follow(self, desired: Desired, domain: DomainInfo | None) -> bool:
         """Return whether libvirt is still starting a guest; note the fault of a start that failed.
@@ -102,6 +130,13 @@ class Starts:
         await self._tpms.reject(desired)
 
     def _note_failure(self, desired: Desired, error: HypervisorError) -> None:
+        facts, resume = self._fence.facts(desired.vm_id), desired.resume
+        is_loading = facts.loading_generation == desired.generation
+        if resume is not None and is_loading and facts.resumed_revert != resume.change:
+            from agent.vm.memory_loads import with_remedy
+
+            error = with_remedy(desired, error)
+        else:
+            self._health.note_refused_start(error)
         self.faults[desired.vm_id] = problem_of(error)
-        self._health.note_refused_start(error)
         log.warning("%s: the start failed: %s", desired.name, error)

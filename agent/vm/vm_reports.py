@@ -34,6 +34,11 @@ class VmReports:
     ) -> VmReport:
         """Return a report that answers a desired state."""
         report = self.describe(desired.vm_id, generation, domain, desired.revision, fault)
+        if desired.resume is not None and generation == desired.generation:
+            from agent.vm.memory_loads import is_memory_unused
+
+            is_unused = is_memory_unused(desired, self._fence.facts(desired.vm_id), domain)
+            report = replace(report, memory_unused=is_unused)
         return replace(report, epoch=desired.term.epoch)
 
     def describe(
@@ -68,6 +73,7 @@ class VmReports:
             disk_change=outcome.change,
             disk_fault=outcome.fault,
             disks_went_on=outcome.irreversible,
+            memory_mib=outcome.memory_mib,
             merged_files=outcome.merged,
             kept_gib=outcome.retained_gib,
             virtualization="" if domain is None else domain.virtualization,

@@ -9,6 +9,7 @@ from typing import Protocol, TypeVar
 
 from msgspec import Struct
 
+from shared.derived.snapshot_memory import memory_gib
 from shared.derived.vm_properties import devices_by_name, is_deleted
 from shared.model import AttemptState, Node, NodeState, Record, Vm
 from shared.parts.cloud_instance import CloudInstance
@@ -64,6 +65,9 @@ def holding_of(vm: Vm) -> Holding:
             disk_gib[disk.pool] = disk_gib.get(disk.pool, 0) + disk.size_gib
     # Without a snapshot that its users see, older files are NovaCron's own business.
     has_snapshots = any(not snapshot.temporary for snapshot in vm.disks.snapshots)
+    snapshot_gib = dict(status.kept_gib) if has_snapshots else {}
+    for pool, size_gib in memory_gib(vm.disks).items():
+        snapshot_gib[pool] = snapshot_gib.get(pool, 0) + size_gib
     return Holding(
         id=vm.id,
         tenant=vm.tenant,
@@ -75,7 +79,7 @@ def holding_of(vm: Vm) -> Holding:
         memory_mib=spec.memory_mib,
         devices=devices_by_name(spec),
         disk_gib=disk_gib,
-        snapshot_gib=status.kept_gib if has_snapshots else {},
+        snapshot_gib=snapshot_gib,
         addresses=sum(port.address is not None and port.ovn is None for port in vm.ports),
     )
 

@@ -21,6 +21,7 @@ from controlplane.commands.selftest_journal import note_failed_check
 from controlplane.commands.stop_proof import while_idle
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.problems import problem
+from shared.derived.snapshot_memory import without_lost_memory
 from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
 from shared.derived.vm_properties import (
     attempt_generation,
@@ -31,7 +32,7 @@ from shared.derived.vm_properties import (
     settings_hold,
     with_next_settings,
 )
-from shared.errors import DiskElsewhere, StateConflict, TpmStateMissing
+from shared.errors import DiskElsewhere, MemoryUnloadable, StateConflict, TpmStateMissing
 from shared.journals.backups import RestoreJournal
 from shared.journals.clones import CloneJournal
 from shared.journals.migration import Leftover
@@ -237,6 +238,8 @@ def open_operation_id(transaction: Transaction, kind: str, vm: Vm) -> str | None
 def put_vm(transaction: Transaction, vm: Vm) -> None:
     """Write a VM and update its open operations; every change of a VM goes through here."""
     vm = with_valid_expiry(transaction, while_idle(transaction, with_grace(transaction, vm)))
+    if vm.disks.snapshots:
+        vm = without_lost_memory(vm)
     transaction.put(replace(vm, updated_at=transaction.now))
     for operation in transaction.operations_on(vm.id):
         if operation.saga is None and vm.cloud is None:
@@ -472,7 +475,7 @@ def _unreachable_reason(vm: Vm, operation: Operation) -> Problem | None:
         )
     if operation.kind in STARTS and vm.next_image is None and (why := settings_hold(vm)):
         return problem(StateConflict.code, f"{vm.name!r} must not start: {why}")
-    if operation.kind in STARTS and waits_for_people(vm):
+    if operation.kind in STARTS and (waits_for_people(vm) or _stopped_by_memory(vm)):
         return vm.status.fault
     if operation.kind in DISK_CHANGES and vm.disks.change > operation.request_number:
         return vm.status.fault or problem(
@@ -518,6 +521,12 @@ def waits_for_people(vm: Vm) -> bool:
     """Return whether the VM's start waits for a person's action on its node."""
     fault = vm.status.fault
     return fault is not None and fault.code in (DiskElsewhere.code, TpmStateMissing.code)
+
+
+def _stopped_by_memory(vm: Vm) -> bool:
+    fault = vm.status.fault
+    is_stopped = vm.spec.power is Power.STOPPED
+    return is_stopped and fault is not None and fault.code == MemoryUnloadable.code
 
 
 def _start_failures_max(vm: Vm) -> int:

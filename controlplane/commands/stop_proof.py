@@ -13,7 +13,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from shared.derived.disk_merges import has_mergeable_files
 from shared.derived.vm_properties import disks_change
-from shared.errors import DiskLocked, SwitchUnavailable
+from shared.errors import DiskLocked, MemoryUnloadable, SwitchUnavailable
 from shared.messages.protocol import VmReport
 from shared.model import Attempt, AttemptState, Node, ObservedPower, Vm, VmStatus
 from shared.parts.failed_starts import FailedStarts
@@ -85,9 +85,8 @@ def with_failed_start(transaction: Transaction, status: VmStatus, report: VmRepo
     refused = report.power is ObservedPower.FAILED and fault is not None
     if attempt is None or fault is None or not refused:
         return status
-    if fault.code in (DiskLocked.code, SwitchUnavailable.code) or not has_level(
-        transaction, HARDWARE_LEVEL
-    ):
+    other_causes = (DiskLocked.code, SwitchUnavailable.code, MemoryUnloadable.code)
+    if fault.code in other_causes or not has_level(transaction, HARDWARE_LEVEL):
         return status
     earlier = next((each for each in status.failed_on if each.node == attempt.node), None)
     failed = FailedStarts(

@@ -169,7 +169,8 @@ def clear_tpm(transaction: Transaction, vm: Vm, reason: str) -> Vm:
     if has_state:
         retain_firmware(transaction, vm, reason)
     replace_tpm(transaction, vm, TpmVersion())
-    return _without_node_state(vm)
+    # A snapshot's memory would bring its TPM back.
+    return _without_node_state(replace(vm, status=replace(vm.status, resume=None)))
 
 
 def switch_tpm(transaction: Transaction, vm: Vm, changed: Vm, by: Author) -> Vm:

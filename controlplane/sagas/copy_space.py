@@ -17,6 +17,7 @@ from controlplane.scheduler.node_view import PoolView
 from controlplane.scheduler.place import Candidate, Plan
 from controlplane.scheduler.reasons import Reason, ReasonCode
 from controlplane.scheduler.snapshot import Snapshot
+from shared.derived.snapshot_memory import memory_files
 from shared.derived.vm_properties import files_with_snapshots
 from shared.errors import NovacronError
 from shared.messages.disk_move_queries import AskFileSizes
@@ -34,6 +35,8 @@ async def stored_bytes(ask: Ask, query_id: str, vm: Vm, disks: Iterable[DiskSpec
         for disk in disks
         for name in files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name)
     )
+    pools = {file.pool for file in files}
+    files += tuple(file for file in memory_files(vm.disks) if file.pool in pools)
     query = Query(
         id=f"{query_id}-sizes",
         kind=QueryKind.DISK_MOVE,

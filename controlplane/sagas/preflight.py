@@ -99,7 +99,10 @@ async def stopped_vm_files(
 ) -> tuple[StoppedFiles, tuple[FieldError, ...]]:
     """Return the files of a stopped VM, or its node's reason against copying them."""
     disks = disks_with_files(vm, source)
-    order = InspectFiles(vm=vm.id, state=vm.disks, disks=disks, for_move=for_move)
+    shared = tuple(sorted(source.shared_pools))
+    order = InspectFiles(
+        vm=vm.id, state=vm.disks, disks=disks, for_move=for_move, shared_pools=shared
+    )
     query = _query(query_id, vm, QueryKind.FILES, pack(order))
     job = unpack(await ask(source.id, query), FileJobState)
     if job.problem is not None:

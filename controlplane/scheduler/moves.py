@@ -15,6 +15,7 @@ from controlplane.scheduler.request import (
     PlacementRequest,
     Ruled,
     disks_by_pool,
+    memory_by_other_pool,
     request_of,
     unruled,
 )
@@ -38,6 +39,7 @@ def move_request(vm: Vm, source: Node) -> PlacementRequest:
     shared = source.shared_pools
     copied = tuple(disk.name for disk in vm.spec.disks if disk.pool not in shared)
     found = tuple(disk.name for disk in vm.spec.disks if disk.pool in shared)
+    copied_memory, found_memory = _memory_gib(vm, source)
     move = Move(
         source=source.id,
         virtualization=runs_under(vm, source),
@@ -46,14 +48,24 @@ def move_request(vm: Vm, source: Node) -> PlacementRequest:
         able=inventory is not None and inventory.migration is not None,
         cpu=vm.status.cpu,
         node_cpu=None if inventory is None else inventory.cpu,
-        shared_gib=disks_by_pool(vm, found),
+        shared_gib=disks_by_pool(vm, found) | found_memory,
     )
     return replace(
         request_of(vm),
         bound_to=None,
         keeps_reservation=False,
-        disks_gib=disks_by_pool(vm, copied),
+        disks_gib=disks_by_pool(vm, copied) | copied_memory,
         move=move,
+    )
+
+
+def _memory_gib(vm: Vm, node: Node) -> tuple[dict[str, int], dict[str, int]]:
+    """Return the memory files beside a VM's disks by pool: those to copy, and shared ones."""
+    sizes = memory_by_other_pool(vm) if node.unreachable_since is None else {}
+    here = {pool.name for pool in node.inventory.pools} if sizes and node.inventory else set()
+    return (
+        {pool: size for pool, size in sizes.items() if pool in here - node.shared_pools},
+        {pool: size for pool, size in sizes.items() if pool in node.shared_pools},
     )
 
 
@@ -101,10 +113,11 @@ def cold_request(vm: Vm, node: Node, *, stays: bool = False) -> PlacementRequest
     shared = node.shared_pools
     found = tuple(disk.name for disk in vm.spec.disks if disk.pool in shared)
     made = tuple(disk.name for disk in vm.spec.disks if disk.pool not in shared)
+    copied_memory, found_memory = _memory_gib(vm, node)
     return replace(
         request,
-        disks_gib={} if stays else disks_by_pool(vm, made),
-        move=Move(source=source, cold=True, shared_gib=disks_by_pool(vm, found)),
+        disks_gib={} if stays else disks_by_pool(vm, made) | copied_memory,
+        move=Move(source=source, cold=True, shared_gib=disks_by_pool(vm, found) | found_memory),
     )
 
 

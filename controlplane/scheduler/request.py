@@ -13,6 +13,7 @@ from msgspec.structs import asdict, replace
 
 from controlplane.scheduler.busy_nodes import BusyNodes
 from controlplane.scheduler.vm_mix import VmMix
+from shared.derived.snapshot_memory import memory_gib
 from shared.derived.vm_properties import (
     devices_by_name,
     filtered_nics,
@@ -385,4 +386,17 @@ def disks_by_pool(vm: Vm, names: tuple[str, ...] | None = None) -> dict[str, int
         if names is not None and disk.name not in names:
             continue
         sizes[disk.pool] = sizes.get(disk.pool, 0) + disk.size_gib
-    return {pool: size + vm.status.kept_gib.get(pool, 0) for pool, size in sizes.items()}
+    memory = memory_gib(vm.disks) if vm.disks.snapshots else {}
+    kept = vm.status.kept_gib
+    return {pool: size + kept.get(pool, 0) + memory.get(pool, 0) for pool, size in sizes.items()}
+
+
+def memory_by_other_pool(vm: Vm) -> dict[str, int]:
+    """Return the GiB of snapshots' memory in pools without a disk of the VM.
+
+    No start and no HA restart depends on these pools.
+    """
+    if not vm.disks.snapshots:
+        return {}
+    pools = {disk.pool for disk in vm.spec.disks}
+    return {pool: size for pool, size in memory_gib(vm.disks).items() if pool not in pools}

@@ -25,6 +25,7 @@ from controlplane.scheduler.request import (
     hugepages_by_size,
     is_uefi,
     memberships_of,
+    memory_by_other_pool,
     memory_needed_mib,
 )
 from shared.derived.vm_properties import (
@@ -63,7 +64,7 @@ def loads_of(vm: Vm) -> dict[str, Load]:
 
 def _with_moving_disk(vm: Vm) -> dict[str, int]:
     """Return the GiB of a VM's disks by pool; a disk being moved counts in both pools."""
-    sizes, move = disks_by_pool(vm), vm.disks.move
+    sizes, move = disks_by_pool(vm) | memory_by_other_pool(vm), vm.disks.move
     if move is not None:
         other = move.source if move.switching else move.pool
         sizes[other] = sizes.get(other, 0) + sum(disks_by_pool(vm, (move.disk,)).values())

@@ -19,6 +19,7 @@ from controlplane.scheduler.request import (
 from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.state import ClusterState
+from shared.derived.snapshot_memory import memory_gib
 from shared.derived.vm_properties import fallback_size, keeps_reservation, nodes_of
 from shared.journals.rebalancing import REBALANCE
 from shared.model import AttemptState, Node, NodeState, Operation, Record, Vm
@@ -302,7 +303,7 @@ def _capacity_of(vm: Vm) -> Any:
     may_run = status.attempt is not None and status.attempt.state is not AttemptState.ENDED
     runs_on = status.attempt.node if status.attempt is not None and may_run else None
     claims = (status.node, status.migration, status.leftovers, status.unproven, status.kept_gib)
-    sizes = vm.spec, fallback_size(vm)
+    sizes = vm.spec, fallback_size(vm), memory_gib(vm.disks) if vm.disks.snapshots else {}
     return claims, runs_on, keeps_reservation(vm), vm.deleting, sizes, vm.tenant, vm.disks.move
 
 

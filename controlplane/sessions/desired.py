@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from controlplane.state import Versioned
 from shared.derived.disk_merges import has_mergeable_files
 from shared.derived.members import probe_of
+from shared.derived.snapshot_memory import snapshot_to_resume
 from shared.derived.vm_properties import (
     attempt_generation,
     cleanups_of,
@@ -29,6 +30,7 @@ from shared.journals.migration import Leftover, MigrationClaim, MigrationStage
 from shared.messages.protocol import Desired, Intent, MigrationOrder, MigrationRole
 from shared.model import AttemptState, Node, Operation, Power, Term, Vm
 from shared.parts.adoption import AdoptionStage
+from shared.parts.attachments import PendingResume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import KIB
 
@@ -144,7 +146,15 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
         may_merge=_may_merge(vm),
         probe=probe_of(vm),
         is_job=is_job(vm),
+        resume=_resume_of(vm),
     )
+
+
+def _resume_of(vm: Vm) -> PendingResume | None:
+    resume = vm.status.resume
+    if resume is None or not 0 < resume.generation == attempt_generation(vm):
+        return None
+    return None if snapshot_to_resume(vm) is None else resume
 
 
 def _may_merge(vm: Vm) -> bool:
@@ -217,6 +227,7 @@ def _order(vm: Vm, claim: MigrationClaim, role: MigrationRole, name_of: NodeName
         over_images=claim.over_images if role is MigrationRole.DESTINATION else (),
         timeout_s=_timeout_s(vm, claim.copied),
         rebalances=claim.rebalances,
+        memory=claim.memory,
     )
 
 
@@ -239,6 +250,7 @@ def _sweep(vm: Vm, left: Leftover) -> MigrationOrder:
         purge=vm.deleting,
         fetch=left.fetch,
         left_files=left.files,
+        memory=left.memory,
     )
 
 

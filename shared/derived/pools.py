@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 
 from msgspec import Struct
 
+from shared.derived.snapshot_memory import memory_files, memory_gib
 from shared.derived.vm_properties import all_files, nodes_of
 from shared.model import Node, Vm
 from shared.records.pools import Pool
@@ -47,7 +48,9 @@ def pools_of(vm: Vm) -> set[str]:
     """Return the pools of a VM's disks, of their unfinished changes, and of pending cleanups."""
     pools = {disk.pool for disk in vm.spec.disks}
     pools.update(vm.status.kept_gib, (file.pool for file in vm.disks.discarded))
-    pools.update(file.pool for leftover in vm.status.leftovers for file in leftover.files)
+    pools.update(file.pool for file in memory_files(vm.disks))
+    for leftover in vm.status.leftovers:
+        pools.update(file.pool for file in (*leftover.files, *leftover.memory))
     if vm.disks.move is not None:
         pools.update((vm.disks.move.source, vm.disks.move.pool))
     if vm.disks_before is not None:
@@ -64,7 +67,8 @@ def consumers_of(
         if pool in pools_of(vm):
             attached.update((disk.volume, nodes_of(vm)) for disk in vm.spec.disks if disk.volume)
             disks = (disk for disk in vm.spec.disks if disk.pool == pool and not disk.volume)
-            yield Consumer(vm, nodes_of(vm), sum(disk.size_gib for disk in disks))
+            size_gib = sum(disk.size_gib for disk in disks) + memory_gib(vm.disks).get(pool, 0)
+            yield Consumer(vm, nodes_of(vm), size_gib)
     for volume in volumes:
         if volume.pool == pool:
             nodes = attached.get(volume.id) or ((volume.node,) if volume.node else ())
@@ -79,6 +83,7 @@ def recorded_files(record: Vm | Volume | StandbySeries, pool: str) -> tuple[str,
     """Return the files that a record lists in a pool. Its other files begin with its id."""
     if isinstance(record, Vm):
         files = (*all_files(record.id, record.spec, record.disks), *record.disks.discarded)
+        files += memory_files(record.disks)
         move = record.disks.move
         moving = () if move is None else (*move.names, *move.names.values())
         return (*(file.name for file in files if file.pool == pool), *moving)

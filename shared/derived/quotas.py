@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from shared.derived.snapshot_memory import memories, whole_gib
 from shared.derived.vm_properties import fallback_size, is_deleted
 from shared.model import ApiKey, DiskSpec, Record, Vm
 from shared.parts.attachments import DiskState
@@ -97,8 +98,13 @@ def growth(before: Record | None, after: Record | None) -> Amounts:
 
 
 def _disk_amounts(disks: tuple[DiskSpec, ...], state: DiskState) -> tuple[int, int]:
-    """Return the GiB of a VM's own disks, without volumes, and the number of its snapshots."""
+    """Return the GiB of a VM's own disks, without volumes, and the number of its snapshots.
+
+    A snapshot's memory counts with the guest's size, as a disk does with its own.
+    """
     own_gib = sum(disk.size_gib for disk in disks if disk.volume is None)
+    if state.snapshots:
+        own_gib += sum(whole_gib(memory.size_mib) for memory in memories(state))
     return own_gib, sum(not snapshot.temporary for snapshot in state.snapshots)
 
 

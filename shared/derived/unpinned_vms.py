@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.vm_properties import (
     AS_RECORDED,
     UEFI_SAVED,
@@ -60,6 +61,8 @@ def tie_to_node(vm: Vm, node: Node, now: datetime) -> str:
     if local := local_disks(vm, node):
         are = "s {} are" if len(local) > 1 else " {} is"
         return f"its disk{are.format(', '.join(local))} only on that node"
+    if local_memory_files(vm.disks, node.shared_pools) and node.unreachable_since is None:
+        return "the memory of a snapshot is only on that node"
     if tie := tie_by_tpm(vm, node):
         return tie
     if vm.spec.boot.firmware is Firmware.UEFI and may_have_run(vm):

@@ -474,7 +474,10 @@ def moves_by_file(state: DiskState, copied: Collection[str]) -> bool:
     """Return whether the disks that are copied to another node keep their separate files.
 
     Snapshots need that. Otherwise all that the guest sees of a disk is copied into one file.
+    A local memory file is copied even if all disks are shared.
     """
+    if any(snapshot.memory is not None and snapshot.memory.node for snapshot in state.snapshots):
+        return True
     return any(file.disk in copied for snapshot in state.snapshots for file in snapshot.files)
 
 

@@ -73,6 +73,8 @@ class MigrationClaim(Struct, frozen=True, kw_only=True, gc=False):
     over_images: tuple[str, ...] = ()
     unclean: bool = False
     rebalances: bool = False
+    # The memory files of snapshots that are copied.
+    memory: tuple[PoolFile, ...] = ()
 
 
 class Leftover(Struct, frozen=True, kw_only=True, gc=False):
@@ -94,6 +96,8 @@ class Leftover(Struct, frozen=True, kw_only=True, gc=False):
     at_rest: bool = False
     fetch: str = ""
     files: tuple[PoolFile, ...] = ()
+    # Memory files of snapshots to delete there.
+    memory: tuple[PoolFile, ...] = ()
 
 
 class MigrationFigures(Struct, frozen=True, kw_only=True, gc=False):

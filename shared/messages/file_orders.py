@@ -110,6 +110,8 @@ class InspectFiles(Struct, frozen=True, kw_only=True, tag="inspect"):
     state: DiskState
     disks: tuple[str, ...]
     for_move: bool = False
+    # The snapshots' memory files are listed too, except those in these pools.
+    shared_pools: tuple[str, ...] = ()
 
 
 FileOrder = OfferFiles | WithdrawFiles | FetchFiles | EndFileFetch | InspectFiles

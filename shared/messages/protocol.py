@@ -17,7 +17,7 @@ from shared.messages.pools import DesiredPools
 from shared.messages.queries import Answer, Query
 from shared.messages.record_copies import RecordCopies
 from shared.model import ObservedPower, Problem, Term, VmSpec
-from shared.parts.attachments import DiskOrigin, DiskState, PoolFile, Port
+from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, PoolFile, Port
 from shared.parts.containers import ProgramStatus
 from shared.parts.disk_moves import DiskMove
 from shared.parts.firewall import NicFirewall
@@ -140,6 +140,8 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     fetch: str = ""
     left_files: tuple[PoolFile, ...] = ()
     rebalances: bool = False
+    # Memory files of snapshots, which are copied and deleted like the disks ``copied``.
+    memory: tuple[PoolFile, ...] = ()
 
 
 class MigrationReport(Struct, frozen=True, kw_only=True, gc=False):
@@ -237,6 +239,10 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     tap_fault: str | None = None
     # The last attempt to read its taps has failed.
     taps_unread: bool = False
+    # The size of the memory file that ``disk_change`` has written; 0 if there is none.
+    memory_mib: int = 0
+    # The generation had ``Desired.resume``, and its guest has certainly not run.
+    memory_unused: bool = False
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
@@ -442,6 +448,8 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     tpm: DesiredTpm | None = None
     firewalls: tuple[NicFirewall, ...] = ()
     probe: Probe | None = None
+    # Set if this generation is to resume from a snapshot's memory.
+    resume: PendingResume | None = None
 
 
 class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):

@@ -118,6 +118,37 @@ class PoolFile(Struct, frozen=True, kw_only=True, gc=False):
     name: str
 
 
+class SnapshotMemory(Struct, frozen=True, kw_only=True, gc=False):
+    """The memory of the guest of ``generation``, written by the disk change ``change``.
+
+    ``node`` is the id of the only node that has the ``file``; empty in a shared pool. ``size_mib``
+    is the guest's memory, and ``stored_mib`` the size of the file: 0 until its node has confirmed
+    it. The guest resumes with the CPU model ``cpu``, and only with the same ``hardware``.
+    """
+
+    file: PoolFile
+    node: str = ""
+    change: int
+    generation: int
+    size_mib: int
+    stored_mib: int = 0
+    cpu: str = ""
+    hardware: dict[str, str] = {}
+
+
+class PendingResume(Struct, frozen=True, kw_only=True, gc=False):
+    """The right of one start to load the memory of a ``snapshot``, after the revert ``change``.
+
+    ``generation`` is that of the permit that has taken it, or 0. That start fails with the
+    ``obstacle``, if there is one.
+    """
+
+    snapshot: str
+    change: int
+    generation: int = 0
+    obstacle: str = ""
+
+
 class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     """A snapshot of a VM's disks: ``files`` hold their state, and do not change any more.
 
@@ -139,6 +170,7 @@ class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     firmware: str = ""
     # The id of the schedule that took it, and may delete it.
     schedule: str = ""
+    memory: SnapshotMemory | None = None
 
 
 class DiskState(Struct, frozen=True, kw_only=True, gc=False):

@@ -37,6 +37,7 @@ from agent.libvirt.storage.qcow2_header import (
 from agent.libvirt.storage.stores import store_of
 from agent.libvirt.storage.streams import OpenVolume, VolumeData, copy, digest, upload
 from agent.storage.disk_copy import copy_disk
+from shared.derived.snapshot_memory import is_memory_file
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
 from shared.messages.file_orders import FileCopy
 from shared.parts.attachments import PoolFile
@@ -154,7 +155,9 @@ class LibvirtFetch:
     async def _fetch(self, peer: libvirt.virConnect, original: _Original) -> None:
         file, head = original.file, original.head
         is_in_ceph = file.original.pool in self._pools.ceph
-        if not is_in_ceph or not (backing_name(head) or "").endswith(COPY_SUFFIX):
+        if is_memory_file(file.original.name):
+            pass  # It is no qcow2 file.
+        elif not is_in_ceph or not (backing_name(head) or "").endswith(COPY_SUFFIX):
             head = _with_local_path(head, file, await self._path_below(file))
         elif file.copy.pool != file.original.pool:
             await self._flatten(original)
@@ -197,6 +200,8 @@ class LibvirtFetch:
         def fill(here: libvirt.virConnect) -> None:
             source, target = original.data, self._open(here, file, original.size_bytes)
             is_large = self._is_local and original.allocated_bytes >= _HELPER_BYTES_MIN
+            # A helper would round the length of a memory file up to whole sectors.
+            is_large &= not is_memory_file(file.name)
             if is_large and isinstance(source, OpenVolume) and isinstance(target, OpenVolume):
                 copy_by_helper(
                     source, target, file, throttle.bytes_per_s, lambda more: count(2 * more)

@@ -203,23 +203,12 @@ class LibvirtDisks:
         quiesced: bool,
         sizes_gib: Mapping[str, int] | None = None,
     ) -> None:
-        flags = _SNAPSHOT_FLAGS
-        if any(file.pool in self._pools.ceph for file in files.values()):
-            # QEMU would create RBD images that grow by writing. The flag holds for all disks.
-            flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REUSE_EXT
-            read = partial(_attached, directories=await self._pools.directories(()))
-            for disk in await self._of(name, generation, read):
-                if (file := files.get(disk.target)) is not None:
-                    await self._prepare_overlay(disk, file, (sizes_gib or {}).get(file.name, 0))
-        sources = {
-            target: await self._store(file.pool).source(file.name) for target, file in files.items()
-        }
-        # Later, they would be in a lower file, where libvirt finds them no more.
-        await self._of(name, generation, checkpoints.delete_broken)
+        sources, flags = await self.prepare_overlays(name, generation, files, sizes_gib or {})
 
         def begin(domain: libvirt.virDomain) -> None:
             note_new_leases(domain, *(source.path for source in sources.values()))
-            domain.snapshotCreateXML(_snapshot_xml(_live_disks(domain), sources), flags)
+            root = snapshot_element(domain, sources)
+            domain.snapshotCreateXML(etree.tostring(root, encoding="unicode"), flags)
 
         if not quiesced:
             await self._of(name, generation, begin)
@@ -233,6 +222,29 @@ class LibvirtDisks:
             raise HypervisorUnavailable(
                 f"the snapshot was not complete within {FROZEN_LIMIT_S:g} s"
             ) from error
+
+    async def prepare_overlays(
+        self,
+        name: str,
+        generation: int,
+        files: Mapping[str, PoolFile],
+        sizes_gib: Mapping[str, int],
+    ) -> tuple[dict[str, DiskSource], int]:
+        """Prepare a snapshot; return the sources of its overlays, and libvirt's flags."""
+        flags = _SNAPSHOT_FLAGS
+        if any(file.pool in self._pools.ceph for file in files.values()):
+            # QEMU would create RBD images that grow by writing. The flag holds for all disks.
+            flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REUSE_EXT
+            read = partial(_attached, directories=await self._pools.directories(()))
+            for disk in await self._of(name, generation, read):
+                if (file := files.get(disk.target)) is not None:
+                    await self._prepare_overlay(disk, file, sizes_gib.get(file.name, 0))
+        sources = {
+            target: await self._store(file.pool).source(file.name) for target, file in files.items()
+        }
+        # Later, they would be in a lower file, where libvirt finds them no more.
+        await self._of(name, generation, checkpoints.delete_broken)
+        return sources, flags
 
     async def _prepare_overlay(self, disk: AttachedDisk, file: PoolFile, size_gib: int) -> None:
         """Create an empty overlay of a guest's top volume.
@@ -544,14 +556,16 @@ def _live_disks(domain: libvirt.virDomain) -> list[_LiveDisk]:
     return found
 
 
-def _snapshot_xml(disks: list[_LiveDisk], sources: Mapping[str, DiskSource]) -> str:
+def snapshot_element(
+    domain: libvirt.virDomain, sources: Mapping[str, DiskSource]
+) -> etree._Element:
     root = etree.Element("domainsnapshot")
     listed = etree.SubElement(root, "disks")
-    for target in (disk.target for disk in disks):
+    for target in (disk.target for disk in _live_disks(domain)):
         if target not in sources:
             etree.SubElement(listed, "disk", name=target, snapshot="no")
             continue
         disk = etree.SubElement(listed, "disk", name=target, snapshot="external")
         etree.SubElement(disk, "driver", type="qcow2")
         sources[target].apply(disk, with_backing=False)
-    return str(etree.tostring(root, encoding="unicode"))
+    return root

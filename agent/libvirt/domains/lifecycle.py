@@ -7,6 +7,7 @@ and in the same thread.
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator, Mapping
 
 import libvirt
@@ -17,6 +18,8 @@ from agent.hypervisor.port import DomainInfo
 from agent.libvirt.domains.hung import would_block, xml_of
 from agent.libvirt.xml.domain import (
     BEGUN,
+    LOADED_NOTE,
+    LOADED_PREFIX,
     METADATA_NAMESPACE,
     METADATA_PREFIX,
     DomainMetadata,
@@ -70,6 +73,8 @@ _MIGRATED = frozenset(
         (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_POSTCOPY_FAILED),
     }
 )
+_PAUSED_MIGRATING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
+_QUERY_STATUS = '{"execute": "query-status"}'
 _STARTING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP)
 _IO_ERROR = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR)
 _SUSPENDED = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_USER)
@@ -132,7 +137,7 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
     """
     try:
         metadata = metadata_of(domain)
-        state, reason = domain.state()
+        state, reason = state_of(domain)
         power = observed_power(state, reason)
         runs = power in RUNNING_POWERS
         io_error = is_paused_by_io(domain, state, reason)
@@ -159,6 +164,25 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
         virtualization=virtualization,
         size=None if metadata is None else metadata.size,
     )
+
+
+def state_of(domain: libvirt.virDomain) -> tuple[int, int]:
+    """Return libvirt's state and reason. A guest that was loaded from a memory file counts as paused
+    by a user: libvirt gives it the reason of one that has migrated away.
+    """
+    state, reason = domain.state()
+    if (state, reason) != _PAUSED_MIGRATING:
+        return state, reason
+    try:
+        if read_note(domain, LOADED_NOTE) is None:
+            return state, reason
+        # An agent that died may have left the note in a guest that migrates later.
+        status = json.loads(libvirt_qemu.qemuMonitorCommand(domain, _QUERY_STATUS, 0))
+    except libvirt.libvirtError as error:
+        if error.get_error_code() != libvirt.VIR_ERR_OPERATION_INVALID:  # it has just stopped
+            raise
+        return state, reason
+    return _SUSPENDED if status["return"]["status"] in ("paused", "running") else (state, reason)
 
 
 def is_paused_by_io(domain: libvirt.virDomain, state: int, reason: int) -> bool:
@@ -372,11 +396,13 @@ def pause(domain: libvirt.virDomain) -> None:
 
 
 def resume(domain: libvirt.virDomain) -> None:
-    state = domain.state()[0]
+    state, reason = domain.state()
     if state == libvirt.VIR_DOMAIN_PMSUSPENDED:
         domain.pMWakeup(0)  # the guest suspended itself
     elif state not in _RUNNING_STATES:
         domain.resume()
+    if (state, reason) == _PAUSED_MIGRATING and read_note(domain, LOADED_NOTE) is not None:
+        write_note(domain, LOADED_PREFIX, LOADED_NOTE, None)
 
 
 def reboot(domain: libvirt.virDomain) -> None:

@@ -24,13 +24,15 @@ class SlowStarts:
         self._in_progress: set[tuple[str, int]] = set()
         self._errors: dict[str, tuple[int, HypervisorError]] = {}
 
-    def start(self, domain: libvirt.virDomain, generation: int) -> None:
-        """Start a domain; blocks, in one of the driver's threads."""
+    def start(
+        self, domain: libvirt.virDomain, generation: int, act: lifecycle.DomainAct | None = None
+    ) -> None:
+        """Boot a domain, or start it with ``act``; blocks, in one of the driver's threads."""
         name = domain.name()
         self.forget(name)
         self._in_progress.add((name, generation))
         try:
-            lifecycle.start(domain)
+            (act or lifecycle.start)(domain)
         except libvirt.libvirtError as error:
             if not domain.isActive():
                 self._errors[name] = (generation, hypervisor_error(error))

@@ -15,7 +15,7 @@ import libvirt
 
 from agent.hypervisor.port import HypervisorFacts, MigrationEnd, MigrationParameters, Transfer
 from agent.libvirt.disks.capture_jobs import STUCK, is_captured, is_stuck, is_stuck_job_error
-from agent.libvirt.domains.lifecycle import check_generation, find_domain, metadata_of
+from agent.libvirt.domains.lifecycle import check_generation, find_domain, metadata_of, state_of
 from agent.libvirt.node.facts import ARCHITECTURE
 from agent.libvirt.xml.domain import parse_xml
 from agent.libvirt.xml.migration import destination_xml, disk_targets, migration_needs, node_cpu_xml
@@ -55,7 +55,7 @@ def migration_end(connection: libvirt.virConnect, name: str) -> MigrationEnd | N
             return None
         # In this order: a guest that resumes between the two calls counts as running.
         operation = _operation(domain)
-        state, reason = domain.state()
+        state, reason = state_of(domain)
         end = _end_state(state, reason, operation)
         if end in (EndState.DOWN, EndState.NEVER_RAN) and not _still_exists(domain):
             return None

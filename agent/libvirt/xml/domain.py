@@ -42,6 +42,9 @@ GUEST_AGENT_CHANNEL = "org.qemu.guest_agent.0"
 # finished. A job's channel has another name, which leaves libvirt only the power button.
 _JOB_CHANNEL = "dev.novacron.unused.0"
 METADATA_TAG = f"{{{METADATA_NAMESPACE}}}vm"
+# Marks a guest that was loaded from a memory file and has not run since.
+LOADED_NOTE = "https://novacron.dev/xmlns/loaded/1"
+LOADED_PREFIX = "novacron-loaded"
 # Marks an adopted domain that has its generation, but was not started under it yet.
 BEGUN, NOT_BEGUN = "begun", "no"
 # Marks an adopted domain whose autostart was on before its adoption.

@@ -128,6 +128,7 @@ def _without_observations(vm: Vm) -> Vm:
         failed_on=(),
         standby_on="",
         program=None,
+        resume=None,
     )
     return replace(vm, updated_at=vm.created_at, request=None, request_number=0, status=status)
 

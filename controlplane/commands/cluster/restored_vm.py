@@ -71,6 +71,7 @@ def restored_vm(vm: Vm, floor: int, now: datetime, following: Container[str] = (
             leftovers=status.leftovers if vm.deleting else (),
             has_run=may_have_run(vm),
             rests_on="",
+            resume=None,  # A guest may have run since.
             # The nodes' reports locate a VM that another tool had migrated, like any other.
             conditions=tuple(
                 condition for condition in status.conditions if condition.type != ON_ITS_NODE

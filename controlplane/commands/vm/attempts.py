@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.member_health import for_new_guest
+from controlplane.commands.memory.resuming import memory_for_start, resume_for_permit
 from controlplane.commands.operations import (
     put_vm,
     waits_for_people,
@@ -124,8 +125,11 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         check_recovered(transaction, vm)
         check_start_unreserved(transaction, vm)
         node = transaction.node(vm.status.node)
-        vm = sized_for_start(transaction, vm, self.check, self.by)
-        vm = with_next_image(transaction, vm, self.by)
+        if (memory := memory_for_start(vm)) is None:
+            vm = sized_for_start(transaction, vm, self.check, self.by)
+            vm = with_next_image(transaction, vm, self.by)
+        else:
+            self.check(transaction, vm, node.id)  # Its next size and image wait for a boot.
         if why := settings_hold(vm):
             raise StateConflict(f"{vm.name!r} must not start: {why}")
         settle_model(transaction, self.by)
@@ -148,7 +152,8 @@ class PermitStart(Struct, frozen=True, kw_only=True):
             fault=None if waits_for_people(vm) else vm.status.fault,
             unrecorded_nics=None,
             virtualization="",
-            cpu=model_to_start(transaction, vm, node),
+            cpu=model_to_start(transaction, vm, node) if memory is None else memory.cpu,
+            resume=resume_for_permit(transaction, vm, generation),
         )
         status = with_condition(status, Condition(type=PLACED, status=True, since=transaction.now))
         status = without_condition(status, RECOVERED)

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
-from shared.errors import DiskLocked, SwitchUnavailable
+from shared.errors import DiskLocked, MemoryUnloadable, SwitchUnavailable
 from shared.model import (
     Power,
     Problem,
@@ -33,6 +33,10 @@ SWITCH_AGAIN = timedelta(seconds=3)
 def after_crash(transaction: Transaction, vm: Vm, fault: Problem | None) -> Vm:
     """Count a crash and hold the next attempt back, or stop where the user wants no restart."""
     assert vm.status.attempt is not None, "what crashed was an attempt"
+    if fault is not None and fault.code == MemoryUnloadable.code:
+        # Its user corrects the cause, or gives up the memory.
+        stopped = replace(vm.spec, power=Power.STOPPED)
+        return replace(vm, spec=stopped, status=replace(vm.status, fault=fault))
     if fault is not None and fault.code == SwitchUnavailable.code:
         again = transaction.now + SWITCH_AGAIN
         return replace(vm, status=replace(vm.status, not_before=again, fault=fault))

@@ -21,6 +21,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.commands.vm.disks import check_changeable, disk_of
 from controlplane.commands.vm.moved_disks import in_pool, with_copies
+from shared.derived.snapshot_memory import memory_file_name, memory_files
 from shared.derived.vm_properties import (
     backup_tie,
     files_of,
@@ -34,6 +35,7 @@ from shared.journals.backups import BackupClaim
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Vm
 from shared.parts.attachments import PoolFile
 from shared.parts.disk_moves import DiskMove, DiskMoveJournal, MovedFile
+from shared.records.pools import Pool
 from shared.records.volumes import Volume
 
 MOVE_DISK = "vm.move_disk"
@@ -120,19 +122,33 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         # Nothing reads these, so they are not copied; but they go with the old files.
         unused = () if volume is None or volume.salvage is None else volume.salvage.other_files
         names = (*unused, *files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name))
+        memory = self._memory_along(transaction, vm, disk)
+        first = vm.disks.change + 1
+        files = [
+            MovedFile(original=name, copy=memory_file_name(vm.id, number))
+            for number, name in enumerate(memory, start=first)
+        ]
+        files += (
+            MovedFile(original=name, copy=next_file(vm.id, disk, number))
+            for number, name in enumerate(names, start=first + len(memory))
+        )
         return DiskMove(
             operation=operation_id,
             disk=disk.name,
             source=disk.pool,
             pool=self.pool,
-            files=tuple(
-                MovedFile(original=name, copy=next_file(vm.id, disk, number))
-                for number, name in enumerate(names, start=vm.disks.change + 1)
-            ),
-            change=vm.disks.change + len(names),
+            files=tuple(files),
+            change=vm.disks.change + len(files),
             shared=self.pool in node.shared_pools,
             mib_per_s=self.mib_per_s,
         )
+
+    def _memory_along(self, transaction: Transaction, vm: Vm, disk: DiskSpec) -> list[str]:
+        """Return the memory files that follow the first disk; libvirt cannot load one from Ceph."""
+        is_ceph = any(pool.ceph and pool.name == self.pool for pool in transaction.all_of(Pool))
+        if is_ceph or disk.name != vm.spec.disks[0].name:
+            return []
+        return [file.name for file in memory_files(vm.disks) if file.pool == disk.pool]
 
 
 def journal_of(operation: Operation) -> DiskMoveJournal:

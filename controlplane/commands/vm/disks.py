@@ -12,6 +12,7 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.memory.saving import with_written_memory
 from controlplane.commands.operations import (
     ATTACH,
     DETACH,
@@ -32,6 +33,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.vm.vm_allocation import cdrom_of
 from shared.derived.ceph_images import ceph_pools_of
+from shared.derived.snapshot_memory import discarded_memory
 from shared.derived.vm_properties import (
     all_files,
     backup_tie,
@@ -335,6 +337,7 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
             return with_refused_move(vm)
         vm = with_made_move(transaction, vm, move)
     if report.disk_fault is None:
+        vm = with_written_memory(transaction, vm, report.memory_mib)
         free_volumes(transaction, vm, retained=vm.spec.disks)
         # Disks that read from a vault do so until the change by which they are copied.
         before = None if vm.disks_before is None else vm.disks_before.state
@@ -371,6 +374,7 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
         if volume is not None and disk.name not in wanted:
             new_files -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
+    new_files.update(discarded_memory(vm.disks, before.state))
     update_volumes(transaction, before.disks)
     discarded = (*before.state.discarded, *sorted(new_files, key=_pool_and_name))
     state = replace(before.state, change=vm.disks.change + 1, discarded=discarded)
@@ -428,7 +432,7 @@ def without_disk(vm: Vm, name: str) -> Vm:
 def discard_unused_files(vm: Vm, state: DiskState) -> DiskState:
     """Return the state with files that neither a disk nor a snapshot uses marked as discarded."""
     gone = sorted(_all_files(vm) - _files_in(vm, vm.spec.disks, state), key=_pool_and_name)
-    return replace(state, discarded=(*state.discarded, *gone))
+    return replace(state, discarded=(*state.discarded, *gone, *discarded_memory(vm.disks, state)))
 
 
 def files_merged(vm: Vm, merged: tuple[PoolFile, ...]) -> Vm:

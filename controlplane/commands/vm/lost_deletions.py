@@ -19,6 +19,7 @@ from controlplane.commands.operations import (
     vm_gone_from_node,
 )
 from controlplane.commands.transaction import Author, Transaction
+from shared.derived.snapshot_memory import memory_files
 from shared.derived.vm_properties import is_deleted, may_have_disks, nodes_of, own_files
 from shared.journals.migration import Leftover
 from shared.model import DiskSpec, Node, NodeState, Vm
@@ -110,7 +111,8 @@ def on_another_node(
 def _shared_files(transaction: Transaction, vm: Vm) -> tuple[str, ...]:
     """Return the files of a VM that other nodes share with its own, each with the reason."""
     node = transaction.node(vm.status.node or "")
-    files = sorted(own_files(vm.id, vm.spec, vm.disks), key=lambda file: (file.pool, file.name))
+    owned = {*own_files(vm.id, vm.spec, vm.disks), *memory_files(vm.disks)}
+    files = sorted(owned, key=lambda file: (file.pool, file.name))
     return tuple(
         f"volume {file.name!r} in pool {file.pool!r} stays: other nodes share it"
         for file in files
@@ -131,11 +133,22 @@ def _leftovers(transaction: Transaction, vm: Vm, *, keeps_shared: bool) -> tuple
             if disk.volume is None and not (keeps_shared and disk.pool in node.shared_pools)
         )
         names = tuple(disk.name for disk in own)
-        left.append(Leftover(node=node.id, generation=generation, disks=names, empty=True))
-        left += [
-            Leftover(node=node_id, generation=generation, disks=disks, empty=True)
-            for node_id, disks in on_another_node(transaction, node, own).items()
-        ]
+        memory = tuple(
+            file
+            for file in memory_files(vm.disks)
+            if not (keeps_shared and file.pool in node.shared_pools)
+        )
+        left.append(
+            Leftover(node=node.id, generation=generation, disks=names, memory=memory, empty=True)
+        )
+        for node_id, disks in on_another_node(transaction, node, own).items():
+            pools = node.shared_pools & transaction.node(node_id).usable_shared_pools
+            shared = tuple(file for file in memory if file.pool in pools)
+            left.append(
+                Leftover(
+                    node=node_id, generation=generation, disks=disks, memory=shared, empty=True
+                )
+            )
     known = {each.node for each in left}
     logs = (
         Leftover(node=node_id, generation=generation, empty=True)

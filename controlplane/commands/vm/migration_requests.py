@@ -14,6 +14,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.balanced_guests import check_balancer_may_move
 from controlplane.commands.vm.migrations import MIGRATE, put_claim, record_event
+from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.states import vm_phase
 from shared.derived.unpinned_vms import (
     is_proven_stopped,
@@ -167,7 +168,8 @@ def _moves_offline(transaction: Transaction, vm: Vm, *, in_drain: bool) -> bool:
     """
     if vm.status.node is None or not is_stopped(vm):
         return False
-    is_local = bool(unshared_disks(vm, transaction.node(vm.status.node)))
+    node = transaction.node(vm.status.node)
+    is_local = bool(unshared_disks(vm, node) or local_memory_files(vm.disks, node.shared_pools))
     return not in_drain or (is_local and has_level(transaction, STORAGE_LEVEL))
 
 
@@ -179,7 +181,8 @@ def _check_free(transaction: Transaction, vm: Vm) -> StoppedMove | None:
     if known := open_operation_id(transaction, MIGRATE, vm):
         raise StateConflict(f"{vm.name!r} is already being migrated, by {known}")
     node = transaction.node(vm.status.node or "")
-    is_copied = bool(local_disks(vm, node))
+    has_memory = node.unreachable_since is None and local_memory_files(vm.disks, node.shared_pools)
+    is_copied = bool(local_disks(vm, node) or has_memory)
     if tie := tie_beside_disks(vm, node) if is_copied else tie_to_node(vm, node, transaction.now):
         raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
     if not is_copied:

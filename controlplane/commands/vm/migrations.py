@@ -18,6 +18,7 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.balanced_guests import after_failed_move
+from shared.derived.snapshot_memory import local_memory_files, with_memory_on
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import (
     LOCATED,
@@ -108,6 +109,7 @@ def claim_destination(check: NodeCheck, copied: tuple[str, ...]) -> Effect:
             raise StateConflict(f"{vm.name!r} cannot migrate: {unknown_node(vm)}")
         check(transaction, vm, claim.destination)
         node = transaction.node(claim.destination)
+        shared = node.shared_pools & transaction.node(claim.source).shared_pools
         generation = vm.status.generation + 1
         given = replace(
             claim,
@@ -115,6 +117,7 @@ def claim_destination(check: NodeCheck, copied: tuple[str, ...]) -> Effect:
             generation=generation,
             boot_id=node.boot_id,
             copied=copied,
+            memory=local_memory_files(vm.disks, shared),
             over_images=over_images(vm, copied) if _lays_over_images(node) else (),
         )
         status = replace(vm.status, generation=generation)
@@ -231,7 +234,7 @@ def _with_disks_there(vm: Vm, claim: MigrationClaim) -> Vm:
     Each is a single file, which may lie over an image, unless its snapshots need all of its files.
     """
     if moves_by_file(vm.disks, claim.copied):
-        return vm
+        return with_memory_on(vm, claim.destination or "")
     whole = set(claim.copied) - set(claim.over_images)
     origins = tuple(
         replace(origin, copied=True) if origin.disk in whole else origin for origin in vm.origins
@@ -264,6 +267,7 @@ def close_claim(
                 node=claim.source,
                 generation=claim.source_generation,
                 disks=claim.copied,
+                memory=claim.memory,
                 empty=empty,
             )
             leftovers = (*leftovers, left)
@@ -302,6 +306,7 @@ def drop_claim(transaction: Transaction, operation: Operation) -> Operation:
             node=destination.id,
             generation=claim.generation,
             disks=claim.copied,
+            memory=claim.memory,
             empty=True,
             # In another boot nothing can arrive any more, and what is defined there goes, even if
             # it looks like a guest that has run.

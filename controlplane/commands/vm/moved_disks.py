@@ -5,9 +5,10 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
+from shared.derived.snapshot_memory import with_memories
 from shared.derived.vm_properties import files_of
 from shared.model import Node, Power, Vm, VmSpec
-from shared.parts.attachments import DiskFiles
+from shared.parts.attachments import DiskFiles, PoolFile, SnapshotMemory
 from shared.parts.disk_moves import DiskMove
 from shared.records.volumes import Volume
 
@@ -28,13 +29,19 @@ def with_copies(vm: Vm, move: DiskMove) -> Vm:
             for chain in chains
         )
 
+    def moved(memory: SnapshotMemory) -> SnapshotMemory:
+        if memory.file.name not in names:
+            return memory
+        copy = PoolFile(pool=move.pool, name=names[memory.file.name])
+        return replace(memory, file=copy, node="" if move.shared else vm.status.node or "")
+
     # A disk that still has its first file alone is not among the recorded ones.
     recorded = {move.disk, *(file.disk for file in vm.disks.files)}
     files = tuple(file for file in files_of(vm.id, vm.spec, vm.disks) if file.disk in recorded)
     snapshots = tuple(
         replace(snapshot, files=copied(snapshot.files)) for snapshot in vm.disks.snapshots
     )
-    state = replace(vm.disks, files=copied(files), snapshots=snapshots)
+    state = with_memories(replace(vm.disks, files=copied(files), snapshots=snapshots), moved)
     return replace(vm, spec=in_pool(vm.spec, move.disk, move.pool), disks=state)
 
 

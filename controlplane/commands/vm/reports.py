@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from controlplane.commands.conditions import with_condition
 from controlplane.commands.expiry import with_finished_job
 from controlplane.commands.member_health import with_reported_health
+from controlplane.commands.memory.resuming import observe_resume
 from controlplane.commands.operations import (
     accept_earlier_start,
     ignored_shutdown,
@@ -140,7 +141,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             report = replace(report, fault=None)  # The start that waited for these files goes on.
         observed = with_copy_hint(transaction, _observe(transaction, followed, report, self.by))
         observed = with_reported_health(transaction, observed, report, self.by)
-        observed = with_finished_job(transaction, observed, report)
+        observed = observe_resume(with_finished_job(transaction, observed, report), report)
         # A report with nothing new but its revision is not worth a write.
         if observed != replace(
             vm, status=replace(vm.status, observed_revision=observed.status.observed_revision)

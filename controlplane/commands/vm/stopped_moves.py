@@ -17,6 +17,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.migration_queue import check_queue_position
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.commands.vm.unpinned_vms import NodeCheck, left_node, note_rebound
+from shared.derived.snapshot_memory import is_memory_file, with_memories
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.unpinned_vms import is_stopped, unshared_disks
 from shared.derived.vm_properties import PLACED, may_have_run, stopped_move_of
@@ -107,12 +108,16 @@ def arrive(uefi_variables: bytes, copied_bytes: int) -> Effect:
             rests_on=source.id if move.was_proven else "",
         )
         status = left_node(transaction, replace(vm, status=free), source, destination.id)
-        old = replace(status.leftovers[-1], disks=copies.disks)
+        memory = tuple(file for file in copies.files if is_memory_file(file.name))
+        old = replace(status.leftovers[-1], disks=copies.disks, memory=memory)
         status = replace(status, leftovers=(*others, old), crashes=0, not_before=None, fault=None)
         why = "its migration has copied its disks"
         note_rebound(transaction, vm, source, destination, why, Author(operation.by))
         variables = uefi_variables or vm.uefi_variables
-        put_vm(transaction, replace(vm, status=status, uefi_variables=variables))
+        disks = with_memories(
+            vm.disks, lambda m: replace(m, node=destination.id) if m.file in memory else m
+        )
+        put_vm(transaction, replace(vm, status=status, disks=disks, uefi_variables=variables))
         took_ms = int((transaction.now - operation.created_at).total_seconds() * 1000)
         figures = MigrationFigures(total_ms=max(took_ms, 0), transferred_bytes=copied_bytes)
         saga = replace(journal, figures=figures, stopped=replace(move, files=()))

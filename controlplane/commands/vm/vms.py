@@ -21,6 +21,7 @@ from controlplane.commands.expiry import (
 )
 from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.member_health import after_power_request, after_start_request
+from controlplane.commands.memory.resuming import with_resume
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.operations import (
     CREATE,
@@ -187,6 +188,8 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
     by: Author
     deadline_s: float = 60.0
     notes: tuple[str, ...] = ()
+    # A start boots the guest, also after a revert to a snapshot with memory.
+    discard_memory: bool = False
 
     def decide(self, transaction: Transaction) -> str:
         before = transaction.vm(self.vm_id)
@@ -196,6 +199,8 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
         check_action(self.action, vm)
         if _POWERS.get(self.action) is Power.RUNNING:
             vm = after_start_request(transaction, vm)
+        if self.discard_memory:
+            vm = with_resume(vm, None)
         request = self._request(vm)
         status = vm.status
         if self.action is VmAction.START:

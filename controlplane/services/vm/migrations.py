@@ -39,6 +39,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from controlplane.services.vm.companions import with_companions
 from controlplane.state import ClusterState
+from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.standby_rules import copy_nodes
 from shared.derived.unpinned_vms import is_stopped, local_disks
 from shared.derived.vm_properties import may_have_run
@@ -206,7 +207,7 @@ async def _ask_nodes(
     try:
         if not is_stopped(vm):
             blockers = await blockers_of(context.ask, principal.request_id, vm, source, destination)
-        elif local_disks(vm, source):
+        elif local_disks(vm, source) or local_memory_files(vm.disks, source.shared_pools):
             found, blockers = await stopped_blockers(
                 context.ask, principal.request_id, vm, source, destination
             )

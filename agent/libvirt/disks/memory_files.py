@@ -1,0 +1,132 @@
+"""Implements the port ``GuestMemory`` over libvirt's external snapshots and saved images."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Awaitable, Callable, Collection, Mapping
+from functools import partial
+
+import libvirt
+from lxml import etree
+
+from agent.hypervisor.memory import FILE_UNUSABLE, OVERLAY_WRITTEN, MemoryProgress
+from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.disks.guest_disks import LibvirtDisks, snapshot_element
+from agent.libvirt.domains import lifecycle
+from agent.libvirt.storage import volumes
+from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.streams import OpenVolume
+from agent.libvirt.xml.saved_domain import xml_for_load
+from shared.errors import HypervisorError
+from shared.parts.attachments import PoolFile
+
+# libvirt writes another first line until the file is complete.
+_COMPLETE = b"LibvirtQemudSave"
+_ENDED = (libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_NO_DOMAIN)
+
+Launch = Callable[[str, int, lifecycle.DomainAct], Awaitable[None]]
+
+
+class LibvirtMemory:
+    """``launch(name, generation, act)`` prepares a start, which ``act`` then executes."""
+
+    def __init__(
+        self, link: LibvirtLink, pools: LibvirtPools, disks: LibvirtDisks, launch: Launch
+    ) -> None:
+        self._link = link
+        self._pools = pools
+        self._disks = disks
+        self._launch = launch
+
+    async def snapshot(
+        self,
+        name: str,
+        generation: int,
+        overlays: Mapping[str, PoolFile],
+        file: PoolFile,
+        sizes_gib: Mapping[str, int],
+    ) -> None:
+        path = await self._path(file)
+        await self._pools.call(
+            file.pool, partial(volumes.delete_volume, pool=file.pool, volume=file.name)
+        )
+        sources, flags = await self._disks.prepare_overlays(name, generation, overlays, sizes_gib)
+        flags &= ~libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
+        flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_LIVE
+
+        def write(domain: libvirt.virDomain) -> None:
+            # QEMU leaves the disks of a paused guest inactive, and aborts at the next block job.
+            if domain.state()[0] != libvirt.VIR_DOMAIN_RUNNING:
+                raise HypervisorError("the guest is paused: resume it, and try again")
+            root = snapshot_element(domain, sources)
+            etree.SubElement(root, "memory", snapshot="external", file=path)
+            domain.snapshotCreateXML(etree.tostring(root, encoding="unicode"), flags)
+
+        await self._link.run_long(
+            partial(lifecycle.act_on, name=name, generation=generation, act=write)
+        )
+
+    async def progress(self, name: str) -> MemoryProgress | None:
+        def read(connection: libvirt.virConnect) -> MemoryProgress | None:
+            domain = lifecycle.find_domain(connection, name)
+            return None if domain is None else _progress(domain)
+
+        return await self._link.read_job(read)
+
+    async def abort(self, name: str, generation: int) -> None:
+        def abort(domain: libvirt.virDomain) -> None:
+            if _progress(domain) is not None:
+                with contextlib.suppress(libvirt.libvirtError):  # it has ended meanwhile
+                    domain.abortJob()
+
+        await self._link.act(partial(lifecycle.act_on, name=name, generation=generation, act=abort))
+
+    async def spare_bytes(self, pool: str) -> int:
+        free_bytes = await self._pools.call(pool, partial(volumes.free_bytes, pool=pool))
+        return free_bytes - self._pools.space.reserve_bytes(pool)
+
+    async def stored_bytes(self, file: PoolFile) -> int:
+        def read(connection: libvirt.virConnect) -> int:
+            volume = volumes.find_volume(volumes.find_pool(connection, file.pool), file.name)
+            if volume is None:
+                return 0
+            data = OpenVolume(connection, volume)
+            return data.sizes()[0] if data.read(0, len(_COMPLETE)) == _COMPLETE else 0
+
+        return await self._pools.call(file.pool, read)
+
+    async def load(
+        self, name: str, generation: int, file: PoolFile, overlays: Collection[PoolFile]
+    ) -> None:
+        if not await self.stored_bytes(file):
+            raise HypervisorError(FILE_UNUSABLE)
+        for overlay in overlays:
+            if not await self._disks.is_blank(overlay.pool, overlay.name):
+                raise HypervisorError(OVERLAY_WRITTEN)
+        path = await self._path(file)
+
+        def restore(domain: libvirt.virDomain) -> None:
+            connection = domain.connect()
+            defined = domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)
+            xml = xml_for_load(connection.saveImageGetXMLDesc(path, 0), defined)
+            connection.restoreFlags(path, xml, libvirt.VIR_DOMAIN_SAVE_PAUSED)
+
+        await self._launch(name, generation, restore)
+
+    async def _path(self, file: PoolFile) -> str:
+        return str(await self._pools.target(file.pool) / file.name)
+
+
+def _progress(domain: libvirt.virDomain) -> MemoryProgress | None:
+    try:
+        stats = domain.jobStats(0)
+    except libvirt.libvirtError as error:
+        if error.get_error_code() not in _ENDED:
+            raise
+        return None
+    if stats.get("operation") != libvirt.VIR_DOMAIN_JOB_OPERATION_SNAPSHOT:
+        return None
+    return MemoryProgress(
+        elapsed_s=stats.get("time_elapsed", 0) / 1000,
+        written_bytes=int(stats.get("data_processed", 0)),
+    )
