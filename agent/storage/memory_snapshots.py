@@ -16,9 +16,9 @@ from collections.abc import Iterable, Mapping
 from msgspec import Struct
 
 from agent.hypervisor.image_pool import SPACE_CHECK_PERIOD_S
-from agent.hypervisor.memory import MemoryProgress
+from agent.hypervisor.memory import FILE_UNUSABLE, MemoryProgress
 from agent.hypervisor.port import DomainInfo, Hypervisor
-from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, MemoryUnloadable
 from shared.messages.protocol import Desired
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile, SnapshotMemory
@@ -128,6 +128,16 @@ class MemorySnapshots:
             await self.delete((memory.file,))
         self.forget(desired.vm_id)
         return -(-stored_bytes // MIB)
+
+    async def check_file(self, memory: SnapshotMemory) -> tuple[FieldError, ...]:
+        """Return why a memory file could not be loaded, as far as its size tells."""
+        try:
+            stored_mib = -(-await self._port.stored_bytes(memory.file) // MIB)
+            why = "" if stored_mib == memory.stored_mib else FILE_UNUSABLE
+        except HypervisorError as error:
+            why = str(error)
+        message = f"the snapshot's memory cannot be loaded: {why}; revert with --no-memory to boot"
+        return (FieldError("/memory", MemoryUnloadable.code, message),) if why else ()
 
     async def delete(self, files: Iterable[PoolFile]) -> tuple[str, ...]:
         """Delete memory files; return why any stay. Raises HypervisorUnavailable.

@@ -46,6 +46,8 @@ async def answer_revert_query(
         blockers += _foreign_overlays(desired, snapshot, pools)
     except (PoolSilent, DiskElsewhere) as error:
         blockers.append(FieldError("", error.code, str(error)))
+    if snapshot.memory is not None:
+        blockers += await changes.memory.check_file(snapshot.memory)
     return pack(RevertCheck(blockers=tuple(blockers)))
 
 

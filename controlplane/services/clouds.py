@@ -34,7 +34,13 @@ class CloudVms(Struct, frozen=True, kw_only=True):
 
 
 def action_command(
-    context: Context, principal: Principal, vm: Vm, action: VmAction, deadline_s: float = 60.0
+    context: Context,
+    principal: Principal,
+    vm: Vm,
+    action: VmAction,
+    deadline_s: float = 60.0,
+    *,
+    discard_memory: bool = False,
 ) -> Command[str]:
     """Return the command for a power action or a deletion, wherever the VM is."""
     if vm.cloud is not None:
@@ -42,7 +48,14 @@ def action_command(
     if action is VmAction.DELETE:
         return DeleteVm(vm_id=vm.id, by=principal.author)
     by, notes = principal.author, start_notes(context, vm, action)
-    return ActOnVm(vm_id=vm.id, action=action, by=by, deadline_s=deadline_s, notes=notes)
+    return ActOnVm(
+        vm_id=vm.id,
+        action=action,
+        by=by,
+        deadline_s=deadline_s,
+        notes=notes,
+        discard_memory=discard_memory,
+    )
 
 
 def cloud_offers(context: Context, tenant: str, new: NewVm) -> tuple[CloudOffer, ...]:

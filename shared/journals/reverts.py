@@ -17,3 +17,5 @@ class RevertJournal(Struct, frozen=True, kw_only=True, tag="revert", gc=False):
     was_stopped: bool = False
     change: int = 0
     refusal: str = ""
+    # The guest resumes from the snapshot's memory, if it has any.
+    memory: bool = True

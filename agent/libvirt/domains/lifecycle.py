@@ -167,8 +167,8 @@ def describe(domain: libvirt.virDomain, before: DomainInfo | None = None) -> Dom
 
 
 def state_of(domain: libvirt.virDomain) -> tuple[int, int]:
-    """Return libvirt's state and reason. A guest that was loaded from a memory file counts as paused
-    by a user: libvirt gives it the reason of one that has migrated away.
+    """Return libvirt's state and reason. A guest that was loaded from a memory file counts as
+    paused by a user: libvirt gives it the reason of one that has migrated away.
     """
     state, reason = domain.state()
     if (state, reason) != _PAUSED_MIGRATING:

@@ -55,7 +55,7 @@ ROUTES: tuple[Route, ...] = (
         "Eject the image from one CD drive of a VM, or from all",
     ),
     get(_SNAPSHOTS, disks.list_snapshots, "List a VM's snapshots, oldest first"),
-    post(_SNAPSHOTS, disks.take_snapshot, "Take a snapshot of all of a VM's disks"),
+    post(_SNAPSHOTS, disks.take_snapshot, "Take a snapshot of a VM's disks, or also its memory"),
     delete(
         f"{_SNAPSHOTS}/{{snapshot}}",
         disks.delete_snapshot,

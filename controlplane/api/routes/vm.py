@@ -17,6 +17,7 @@ from controlplane.services.schemas.requests import (
     VM_IMMUTABLE,
     DryRunQuery,
     ShutdownOrder,
+    StartOrder,
     VmOrder,
 )
 from controlplane.services.spec.vm_defaults import resolved_vm
@@ -55,6 +56,14 @@ async def _shut_down(call: Call) -> Struct:
     vm, deadline_s = call.path["vm"], call.body.deadline_s
     act = plans.plan_action if call.query.dry_run else vms.act_on_vm
     return await act(call.context, call.principal, vm, VmAction.SHUTDOWN, deadline_s)
+
+
+async def _start(call: Call) -> Struct:
+    context, vm, action = call.context, call.path["vm"], VmAction.START
+    if call.query.dry_run:
+        return await plans.plan_action(context, call.principal, vm, action)
+    discards = call.body.discard_memory
+    return await vms.act_on_vm(context, call.principal, vm, action, discard_memory=discards)
 
 
 def _power(action: VmAction, summary: str, *, planned: bool = False) -> Route:
@@ -125,7 +134,14 @@ ROUTES: tuple[Route, ...] = (
         body=ShutdownOrder,
         query=DryRunQuery,
     ),
-    _power(VmAction.START, "Start a stopped VM", planned=True),
+    post(
+        f"{_ACTIONS}/{VmAction.START}",
+        vms.act_on_vm,
+        "Start a stopped VM",
+        handler=_start,
+        body=StartOrder,
+        query=DryRunQuery,
+    ),
     _power(VmAction.STOP, "Stop a VM immediately (power off)", planned=True),
     _power(VmAction.REBOOT, "Ask the guest to reboot"),
     _power(VmAction.RESET, "Reset a VM, like its reset button"),

@@ -91,7 +91,10 @@ EXAMPLES = {
         "Migrate a VM to node n2": "web-1 --to n2",
         "Show where the scheduler would move it": "web-1 --dry-run",
     },
-    "vm snapshot take": {"Take a snapshot before an upgrade": "web-1 before-upgrade"},
+    "vm snapshot take": {
+        "Take a snapshot before an upgrade": "web-1 before-upgrade",
+        "Also save the running guest": "db-1 before --memory",
+    },
     "vm snapshot revert": {
         "Power a VM off, roll it back and start it": "web-1 before-upgrade --restart",
         "Roll a stopped VM back": "web-1 before-upgrade",

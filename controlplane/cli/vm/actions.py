@@ -55,17 +55,23 @@ def _action_command(name: str, line: str, past_tense: str) -> click.Command:
         no_wait: bool,
         timeout: float | None,
         dry_run: bool = False,
+        discard_memory: bool = False,
     ) -> None:
+        body = {"discard_memory": True} if discard_memory else None
+
         def submit(vm: str) -> Response:
             path = path_of("vms", vm, "actions", name)
-            return invocation.client.post(path, query=DRY_RUN if dry_run else ())
+            return invocation.client.post(path, body, DRY_RUN if dry_run else ())
 
         if dry_run:
             show_dry_runs(invocation, form, distinct(vms), submit)
         else:
-            order = {"action": name}
+            order = None if discard_memory else {"action": name}  # Batches lack the field.
             change(invocation, vms, form, submit, past_tense, no_wait, timeout, order=order)
 
+    if name == "start":
+        boots = "Boot the guest, also after a revert to a snapshot with memory."
+        click.option("--discard-memory", is_flag=True, help=boots)(command)
     return dry_run_option(command) if name in _WITH_DRY_RUN else command
 
 

@@ -7,7 +7,7 @@ from collections.abc import Sequence
 import click
 
 from controlplane.cli.core import output as out
-from controlplane.cli.core.changes import naming_fields
+from controlplane.cli.core.changes import given, naming_fields
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -166,7 +166,7 @@ def eject_cd(
 
 @click.group()
 def snapshot() -> None:
-    """Take, list, revert to and delete disk snapshots."""
+    """Take, list, revert to and delete snapshots."""
 
 
 @snapshot.command("ls")
@@ -194,6 +194,16 @@ def list_snapshots(invocation: Invocation, vm: str, form: str | None) -> None:
     is_flag=True,
     help="Require a file-system freeze; fail if the guest cannot freeze.",
 )
+@click.option(
+    "--memory",
+    is_flag=True,
+    help="Also save the running guest's memory, so that a revert resumes it.",
+)
+@click.option(
+    "--memory-pool",
+    metavar="POOL",
+    help="Directory pool for the memory, if the first disk is in Ceph.",
+)
 @output_option
 @wait_options
 @pass_invocation
@@ -202,6 +212,8 @@ def take_snapshot(
     vm: str,
     name: str,
     quiesced: bool,
+    memory: bool,
+    memory_pool: str | None,
     form: str | None,
     no_wait: bool,
     timeout: float | None,
@@ -209,8 +221,10 @@ def take_snapshot(
     """Take a snapshot of all disks of a running or stopped VM."""
 
     def submit(_: str) -> Response:
-        body = {"name": name, "quiesced": quiesced}
-        return invocation.client.post(path_of("vms", vm, "snapshots"), body)
+        # Replicas of 0.7 refuse the fields for memory.
+        body = given(name=name, quiesced=quiesced, memory=memory or None, memory_pool=memory_pool)
+        with naming_fields(body):
+            return invocation.client.post(path_of("vms", vm, "snapshots"), body)
 
     change(invocation, (vm,), form, submit, f"now has the snapshot {name}", no_wait, timeout)
 
@@ -223,6 +237,11 @@ def take_snapshot(
     is_flag=True,
     help="Power the VM off if it is running, and start it after the revert.",
 )
+@click.option(
+    "--no-memory",
+    is_flag=True,
+    help="Boot the guest at its next start, even if the snapshot has its memory.",
+)
 @yes_option
 @output_option
 @wait_options
@@ -232,6 +251,7 @@ def revert(
     vm: str,
     name: str,
     restart: bool,
+    no_memory: bool,
     yes: bool,
     form: str | None,
     no_wait: bool,
@@ -246,7 +266,8 @@ def revert(
 
     def submit(_: str) -> Response:
         path = path_of("vms", vm, "snapshots", name, "actions", "revert")
-        return invocation.client.post(path, {"restart": True} if restart else None)
+        body = given(restart=restart or None, memory=False if no_memory else None)
+        return invocation.client.post(path, body or None)
 
     result = f"reverted to {name}{' and started' if restart else ''}"
     change(invocation, (vm,), form, submit, result, no_wait, timeout)
@@ -282,8 +303,16 @@ def _table(invocation: Invocation, found: Sequence[SnapshotView]) -> Table:
             each.name,
             ", ".join(each.disks),
             "yes" if each.quiesced else "no",
+            _memory_of(each),
             out.age(each.created_at, now),
         )
         for each in found
     )
-    return Table(("NAME", "DISKS", "QUIESCED", "AGE"), rows)
+    return Table(("NAME", "DISKS", "QUIESCED", "MEMORY", "AGE"), rows)
+
+
+def _memory_of(snapshot: SnapshotView) -> str:
+    if not snapshot.memory_pool:
+        return "no"
+    size = f"{snapshot.memory_mib} MiB" if snapshot.memory_mib else "being written"
+    return f"{size}, resumes at the next start" if snapshot.resumes else size

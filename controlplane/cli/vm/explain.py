@@ -15,7 +15,9 @@ from controlplane.cli.vm.state import describe_failed, node_of
 from sdk.views.plan import CandidateView, PlacementView
 from sdk.views.vm import VmView
 from shared.derived.vm_properties import HELD_BACK, ON_ITS_NODE
-from shared.errors import TpmStateMissing
+from shared.errors import MemoryUnloadable, TpmStateMissing
+
+_BLOCKS_STARTS = (TpmStateMissing.code, MemoryUnloadable.code)
 
 # The code of the reason against all nodes but the VM's own.
 BOUND = "bound_elsewhere"
@@ -54,7 +56,7 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         output.line(f"{seen.name} is {seen.status.phase}{where}{count}{policy}")
     if loss := seen.status.node_loss:
         output.line(f"{loss[0].upper()}{loss[1:]}")
-    if (fault := seen.status.fault) is not None and fault.code == TpmStateMissing.code:
+    if (fault := seen.status.fault) is not None and fault.code in _BLOCKS_STARTS:
         output.line(f"It cannot start: {fault.detail}")
     for failed in seen.status.failed_on:
         output.line(f"Node {describe_failed(failed)}")

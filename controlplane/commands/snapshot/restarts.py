@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.expiry import without_restart
+from controlplane.commands.memory.resuming import why_not_resumable
 from controlplane.commands.operations import ACTION_DEADLINE, REVERT_RESTART, put_vm
 from controlplane.commands.reservations import check_start_unreserved
 from controlplane.commands.resources.quotas import check_quotas
@@ -37,7 +38,14 @@ from shared.derived.vm_properties import (
     may_run_elsewhere,
     settings_hold,
 )
-from shared.errors import Conflict, FieldError, NotFound, RevertRefused, StateConflict
+from shared.errors import (
+    Conflict,
+    FieldError,
+    MemoryUnloadable,
+    NotFound,
+    RevertRefused,
+    StateConflict,
+)
 from shared.journals.backups import BackupClaim
 from shared.journals.reverts import RevertJournal
 from shared.model import AttemptState, Node, Operation, Power, Vm
@@ -59,6 +67,7 @@ class RevertAndRestart(Struct, frozen=True, kw_only=True, tag="revert_and_restar
     steps: tuple[str, ...]
     no_return: frozenset[str]
     by: Author
+    memory: bool = True
 
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, REVIEW_LEVEL, "a revert with a restart")
@@ -66,11 +75,17 @@ class RevertAndRestart(Struct, frozen=True, kw_only=True, tag="revert_and_restar
         snapshot = snapshot_of(vm, self.snapshot_id)
         was_stopped = vm.spec.power is Power.STOPPED
         journal = RevertJournal(
-            snapshot=snapshot.id, node=vm.status.node or "", was_stopped=was_stopped
+            snapshot=snapshot.id,
+            node=vm.status.node or "",
+            was_stopped=was_stopped,
+            memory=self.memory,
         )
         reasons = tuple(_against_revert(transaction, vm, snapshot)) or _refusal(
             lambda: _rehearse(transaction, vm, _revert_of(vm.id, journal, self.by))
         )
+        if self.memory and (why := why_not_resumable(transaction, vm, snapshot)):
+            why = f"the snapshot's memory cannot be loaded: {why}; revert with --no-memory to boot"
+            reasons += (FieldError("/memory", MemoryUnloadable.code, why),)
         if reasons := (*reasons, *_against_start(transaction, vm)):
             raise RevertRefused(reasons)
         operation = new_saga(
@@ -147,7 +162,7 @@ def give_up(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def _revert_of(vm_id: str, journal: RevertJournal, by: Author) -> RevertVm:
-    return RevertVm(vm_id=vm_id, snapshot_id=journal.snapshot, by=by)
+    return RevertVm(vm_id=vm_id, snapshot_id=journal.snapshot, by=by, memory=journal.memory)
 
 
 def _rehearse(transaction: Transaction, vm: Vm, revert: RevertVm) -> None:

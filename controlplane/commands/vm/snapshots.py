@@ -11,6 +11,8 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.generation_ids import with_new_generation_id
+from controlplane.commands.memory.resuming import after_revert, why_not_resumable
+from controlplane.commands.memory.saving import allow_time_for, new_memory, reasons_against_memory
 from controlplane.commands.operations import (
     DELETE_SNAPSHOT,
     REVERT,
@@ -18,6 +20,7 @@ from controlplane.commands.operations import (
 )
 from controlplane.commands.tpm import retain_firmware, save_for_snapshot, saved_firmware
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.disks import (
     change_disks,
     changeable,
@@ -31,7 +34,7 @@ from shared.derived.vm_properties import (
     may_have_run,
     next_file,
 )
-from shared.errors import NameTaken, NotFound, StateConflict
+from shared.errors import FieldError, NameTaken, NotFound, SnapshotRefused, StateConflict
 from shared.firmware.variable_store import secure_boot_is_on
 from shared.model import AttemptState, Operation, Vm
 from shared.parts.attachments import DiskFiles, DiskState, VmSnapshot
@@ -46,10 +49,11 @@ _SECURE_BOOT_OFF = (
 
 
 class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
-    """Returns the operation's id. Raises NotFound, NameTaken, StateConflict.
+    """Returns the operation's id. Raises NotFound, NameTaken, StateConflict, SnapshotRefused.
 
     ``quiesced``: only with frozen file systems, which needs qemu-guest-agent in the guest.
-    ``schedule`` is the id of the schedule that takes it.
+    ``schedule`` is the id of the schedule that takes it. ``memory``: with the guest's memory, in
+    ``memory_pool`` if that is set; ``shortage`` says why the pool has no space for it.
     """
 
     vm_id: str
@@ -57,8 +61,13 @@ class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
     quiesced: bool
     by: Author
     schedule: str = ""
+    memory: bool = False
+    memory_pool: str = ""
+    shortage: str = ""
 
     def decide(self, transaction: Transaction) -> str:
+        if self.memory:
+            self._check_memory(transaction, transaction.vm(self.vm_id))
         vm = changeable(transaction, self.vm_id)
         if not vm.spec.disks:
             raise StateConflict(f"{vm.name!r} has no disks")
@@ -81,11 +90,25 @@ class TakeSnapshot(Struct, frozen=True, kw_only=True, tag="take_snapshot"):
             quiesced=self.quiesced,
             firmware=save_for_snapshot(transaction, vm, EncryptedFirmware()),
             schedule=self.schedule,
+            memory=new_memory(transaction, vm, self.memory_pool) if self.memory else None,
         )
         state = replace(vm.disks, snapshots=(*vm.disks.snapshots, snapshot))
-        return change_disks(
+        operation_id = change_disks(
             transaction, vm, SNAPSHOT, self.by, vm.spec.disks, with_new_overlays(vm, state, now)
         )
+        if snapshot.memory is not None:
+            allow_time_for(transaction, operation_id, snapshot.memory)
+        return operation_id
+
+    def _check_memory(self, transaction: Transaction, vm: Vm) -> None:
+        require_level(transaction, REVIEW_LEVEL, "a snapshot with memory")
+        reasons = [
+            *reasons_against_memory(transaction, vm, self.memory_pool, quiesced=self.quiesced)
+        ]
+        if self.shortage and all(reason.pointer != "/memory_pool" for reason in reasons):
+            reasons.append(FieldError("/memory", "no_room", self.shortage))
+        if reasons:
+            raise SnapshotRefused(tuple(reasons))
 
 
 class DeleteSnapshot(Struct, frozen=True, kw_only=True, tag="delete_snapshot"):
@@ -108,11 +131,13 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
     """Returns the operation's id. Raises NotFound; StateConflict unless the VM is stopped.
 
     Data written since the snapshot is lost, unless another snapshot has it; the snapshot stays.
+    Unless ``memory`` is false, the next start resumes the guest, if the snapshot has its memory.
     """
 
     vm_id: str
     snapshot_id: str
     by: Author
+    memory: bool = True
 
     def decide(self, transaction: Transaction) -> str:
         vm = changeable(transaction, self.vm_id)
@@ -126,6 +151,9 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
         saved = {file.disk for file in snapshot.files}
         check_same_disks(vm, snapshot)
         notes = check_snapshot_firmware(transaction, vm, snapshot)
+        if self.memory and (why := why_not_resumable(transaction, vm, snapshot)):
+            remedy = f"change that back, or run novacron vm start {vm.name} --discard-memory"
+            notes += (f"the guest cannot resume from the snapshot's memory: {why}; {remedy}",)
         state = with_new_overlays(vm, with_invalid_bitmaps(vm.disks), snapshot.files)
         # A restore of some disks has left the others alone.
         left = tuple(each for each in now if each.disk not in saved)
@@ -134,7 +162,7 @@ class RevertVm(Struct, frozen=True, kw_only=True, tag="revert_vm"):
             retain_firmware(transaction, vm, "revert")  # Their keys may be in this state only.
         operation_id = change_disks(
             transaction,
-            with_new_generation_id(transaction, vm),
+            after_revert(with_new_generation_id(transaction, vm), snapshot, memory=self.memory),
             REVERT,
             self.by,
             vm.spec.disks,

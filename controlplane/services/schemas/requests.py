@@ -149,16 +149,32 @@ class EjectCdOrder(Struct, frozen=True, kw_only=True):
 
 
 class NewSnapshot(Struct, frozen=True, kw_only=True):
-    """``quiesced``: refuse the snapshot unless the guest's agent can freeze the file systems."""
+    """``quiesced``: refuse the snapshot unless the guest's agent can freeze the file systems.
+
+    ``memory``: also save the running guest's memory, in the pool of its first disk; if that is a
+    Ceph pool, in the directory pool ``memory_pool``.
+    """
 
     name: Name
     quiesced: bool = False
+    memory: bool = False
+    memory_pool: Name | None = None
 
 
 class RevertOrder(Struct, frozen=True, kw_only=True):
-    """``restart``: power the VM off if it is running, and start it after the revert."""
+    """``restart``: power the VM off if it is running, and start it after the revert.
+
+    ``memory``: the next start resumes the guest if the snapshot has its memory; false boots it.
+    """
 
     restart: bool = False
+    memory: bool = True
+
+
+class StartOrder(Struct, frozen=True, kw_only=True):
+    """``discard_memory``: boot the guest, also after a revert to a snapshot with memory."""
+
+    discard_memory: bool = False
 
 
 # Fields of a VM that a patch must not contain.

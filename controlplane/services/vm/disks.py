@@ -5,7 +5,11 @@ from __future__ import annotations
 from datetime import datetime
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from controlplane.commands.memory.resuming import memory_for_start
+from controlplane.commands.memory.saving import pool_for_memory
+from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.disk_limits import LimitDisk
 from controlplane.commands.vm.disk_removal import RemoveDisk
 from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd
@@ -25,6 +29,7 @@ from controlplane.services.schemas.requests import (
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.vm.reverts import revert_and_restart
+from shared.derived.snapshot_memory import whole_gib
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.parts.attachments import VmSnapshot
@@ -36,6 +41,9 @@ _PLAIN_REVERT = RevertOrder()
 class SnapshotView(Struct, frozen=True, kw_only=True):
     """``disks`` are the names of the disks in the snapshot; ``quiesced``: the guest's file systems
     were frozen while it was taken.
+
+    ``memory_mib`` is the size of its memory file in ``memory_pool``; 0 without one, and until that
+    is written. ``resumes``: the VM's next start resumes the guest from that file.
     """
 
     id: str
@@ -43,6 +51,9 @@ class SnapshotView(Struct, frozen=True, kw_only=True):
     created_at: datetime
     quiesced: bool
     disks: tuple[str, ...]
+    memory_mib: int = 0
+    memory_pool: str = ""
+    resumes: bool = False
 
 
 class SnapshotList(Struct, frozen=True, kw_only=True):
@@ -124,19 +135,33 @@ async def list_snapshots(context: Context, principal: Principal, reference: str)
     """Return a VM's snapshots, oldest first. Raises Forbidden, NotFound."""
     vm = find_vm(context, principal, reference).record
     shown = (snapshot for snapshot in vm.disks.snapshots if not snapshot.temporary)
-    return SnapshotList(items=tuple(map(_view, shown)))
+    return SnapshotList(items=tuple(_view(vm, snapshot) for snapshot in shown))
 
 
 @needs(Permission.VMS_WRITE)
 async def take_snapshot(
     context: Context, principal: Principal, reference: str, new: NewSnapshot
 ) -> OperationView:
-    """Start taking a snapshot of all disks of a VM.
+    """Start taking a snapshot of all disks of a VM, and of its memory on request.
 
-    Raises Forbidden, NotFound, NameTaken, StateConflict, and what committing raises.
+    Raises Forbidden, NotFound, ValidationFailed, NameTaken, StateConflict, SnapshotRefused, and
+    what committing raises.
     """
     vm = find_vm(context, principal, reference).record
     command = TakeSnapshot(vm_id=vm.id, name=new.name, quiesced=new.quiesced, by=principal.author)
+    if new.memory_pool is not None and not new.memory:
+        message = "is only for a snapshot with memory: add memory, or leave the pool out"
+        raise ValidationFailed((FieldError("/memory_pool", "conflict", message),))
+    if new.memory:
+        # An older leader would ignore the new fields, and take a snapshot of the disks alone.
+        require_level(context.state, REVIEW_LEVEL, "a snapshot with memory")
+        command = replace(command, memory=True, memory_pool=new.memory_pool or "")
+        try:
+            pool, size_gib = pool_for_memory(vm, command.memory_pool), whole_gib(vm.spec.memory_mib)
+            if pool:
+                await check_capacity(context, principal, vm, pool, size_gib)
+        except StateConflict as shortage:
+            command = replace(command, shortage=f"the memory {shortage}: free some space there")
     return await start_operation(context, command)
 
 
@@ -169,8 +194,8 @@ async def revert_vm(
     vm = find_vm(context, principal, reference).record
     wanted = snapshot_of(vm, snapshot).id
     if order.restart:
-        return await revert_and_restart(context, principal, vm, wanted)
-    command = RevertVm(vm_id=vm.id, snapshot_id=wanted, by=principal.author)
+        return await revert_and_restart(context, principal, vm, wanted, memory=order.memory)
+    command = RevertVm(vm_id=vm.id, snapshot_id=wanted, by=principal.author, memory=order.memory)
     return await start_operation(context, command)
 
 
@@ -209,5 +234,13 @@ async def check_capacity(
         )
 
 
-def _view(snapshot: VmSnapshot) -> SnapshotView:
-    return view_from(SnapshotView, snapshot, disks=tuple(file.disk for file in snapshot.files))
+def _view(vm: Vm, snapshot: VmSnapshot) -> SnapshotView:
+    memory = snapshot.memory
+    return view_from(
+        SnapshotView,
+        snapshot,
+        disks=tuple(file.disk for file in snapshot.files),
+        memory_mib=0 if memory is None else memory.stored_mib,
+        memory_pool="" if memory is None else memory.file.pool,
+        resumes=memory is not None and memory is memory_for_start(vm),
+    )

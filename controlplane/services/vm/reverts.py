@@ -14,7 +14,7 @@ from controlplane.services.placement.placement import planned
 from controlplane.services.placement.plans import planned_vm
 from controlplane.services.schemas.views import OperationView
 from shared.derived.states import VmAction
-from shared.errors import FieldError, NovacronError, RevertRefused, Unavailable
+from shared.errors import FieldError, MemoryUnloadable, NovacronError, RevertRefused, Unavailable
 from shared.messages.queries import Query, QueryKind, RevertCheck
 from shared.model import Vm
 from shared.records.tpm import SavedFirmware
@@ -22,7 +22,7 @@ from shared.runtime.codec import unpack
 
 
 async def revert_and_restart(
-    context: Context, principal: Principal, vm: Vm, snapshot_id: str
+    context: Context, principal: Principal, vm: Vm, snapshot_id: str, *, memory: bool = True
 ) -> OperationView:
     """Raises RevertRefused with every reason, UpgradeUnfinished, and what committing raises."""
     command = RevertAndRestart(
@@ -31,6 +31,7 @@ async def revert_and_restart(
         steps=REVERTING.names,
         no_return=REVERTING.no_return,
         by=principal.author,
+        memory=memory,
     )
     reasons: tuple[FieldError, ...] = ()
     try:
@@ -40,7 +41,8 @@ async def revert_and_restart(
     reasons += _check_tpm(context, principal, vm, snapshot_id)
     if UNREACHABLE not in reasons:
         reasons += await _ask_scheduler(context, principal, vm)
-        reasons += await _ask_node(context, principal, vm, snapshot_id)
+        blockers = await _ask_node(context, principal, vm, snapshot_id)
+        reasons += tuple(b for b in blockers if memory or b.code != MemoryUnloadable.code)
     if reasons:
         raise RevertRefused(reasons)
     return await start_operation(context, command)

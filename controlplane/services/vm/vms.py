@@ -163,10 +163,14 @@ async def act_on_vm(
     reference: str,
     action: VmAction,
     deadline_s: float = 60.0,
+    *,
+    discard_memory: bool = False,
 ) -> OperationView:
     """Start a power action. Raises Forbidden, NotFound, StateConflict, what committing raises."""
     vm = find_any_vm(context, principal, reference).record
-    command = action_command(context, principal, vm, action, deadline_s)
+    command = action_command(
+        context, principal, vm, action, deadline_s, discard_memory=discard_memory
+    )
     return await start_operation(context, command)
 
 

@@ -1,4 +1,4 @@
-"""Adds pools, volumes, one of them unused, I/O limits and a snapshot with a revert."""
+"""Adds pools, volumes, one of them unused, I/O limits, a snapshot with a revert and one with memory."""
 
 from __future__ import annotations
 
@@ -38,6 +38,10 @@ async def _take_snapshot(builder: Builder) -> None:
     await builder.post("/vms/shop-web-1/snapshots", name="before-upgrade")
 
 
+async def _save_memory(builder: Builder) -> None:
+    await builder.post("/vms/mail/snapshots", name="before-reindex", memory=True)
+
+
 async def _revert(builder: Builder) -> None:
     await builder.post("/vms/shop-web-1/snapshots/before-upgrade/actions/revert", restart=True)
 
@@ -53,4 +57,5 @@ STEPS = (
     Step(5, _limit_disk),
     Step(5, _take_snapshot),
     Step(4, _revert),
+    Step(4, _save_memory),
 )

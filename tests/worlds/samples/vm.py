@@ -54,6 +54,8 @@ PORT = attachments.Port(
     ovn=ovn.OvnPort(network="network-1", port="6f1c2a3e-0b7d-5c49-9e21-3d8a4b5c6d7e", mtu=1442),
 )
 FILES = attachments.DiskFiles(disk="root", files=("a.qcow2", "a+1.qcow2"))
+MEMORY_FILE = attachments.PoolFile(pool="fast", name="vm-a+1.memory")
+RESUME = attachments.PendingResume(snapshot="snapshot-1", change=2, generation=7, obstacle="a NIC")
 DISKS = attachments.DiskState(
     change=3,
     files=(FILES,),
@@ -67,6 +69,16 @@ DISKS = attachments.DiskState(
             replaced=True,
             uefi_variables=b"entries",
             schedule="schedule-1",
+            memory=attachments.SnapshotMemory(
+                file=MEMORY_FILE,
+                node="node-k3f9q2000000000000000000bb",
+                change=1,
+                generation=4,
+                size_mib=2048,
+                stored_mib=900,
+                cpu="x86-64-v2",
+                hardware={"size": "2 vCPUs in 1 sockets, 2048 MiB"},
+            ),
         ),
     ),
     discarded=(attachments.PoolFile(pool="fast", name="a+2.qcow2"),),
@@ -160,6 +172,7 @@ VM = model.Vm(
             ended_at=AT,
         ),
         had_tpm=True,
+        resume=RESUME,
         unrecorded_nics=restores.UnrecordedVm(id=VM_ID, tenant_name="acme", ports=(PORT,)),
         program=PROGRAM,
         earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
@@ -197,12 +210,16 @@ VM = model.Vm(
             generation=8,
             boot_id="boot-2",
             copied=("root",),
+            memory=(MEMORY_FILE,),
             rebalances=True,
         ),
         kept_gib={"default": 3},
         leftovers=(
             migration.Leftover(
-                node="node-k3f9q2000000000000000000ee", generation=5, disks=("root",)
+                node="node-k3f9q2000000000000000000ee",
+                generation=5,
+                disks=("root",),
+                memory=(MEMORY_FILE,),
             ),
         ),
         unproven=restores.Unproven(nodes=("node-1",), why="it runs twice"),
@@ -261,6 +278,8 @@ REPORT = protocol.VmReport(
     program=PROGRAM,
     firewall_fault="iptables has failed",
     taps_unread=True,
+    memory_mib=900,
+    memory_unused=True,
     tap_fault="NIC 52:54:00:00:00:01: bridge br0 is down",
 )
 
@@ -326,6 +345,7 @@ DESIRED = protocol.Desired(
     is_job=True,
     may_merge=True,
     has_standby=True,
+    resume=RESUME,
     tpm=DESIRED_TPM,
     probe=Probe(check=CHECK, address="10.0.4.17"),
     firewalls=(

@@ -38,9 +38,11 @@ export function SnapshotsTab({ vm }) {
       "No snapshots. A snapshot saves the state of all disks, so that you can revert to it later.",
     );
   }
+  const resuming = data.items.find((each) => each.resumes);
   return h(
     Card,
     { title: "Snapshots", actions: take },
+    resuming && h(PendingResume, { vm, snapshot: resuming, not }),
     h(
       Table,
       { wraps: true, titles: ["Name", "Taken", "Disks", "Consistency", ""], label: "Snapshots" },
@@ -53,11 +55,37 @@ export function SnapshotsTab({ vm }) {
             h("th", { scope: "row" }, each.name),
             h("td", null, h(Ago, { at: each.created_at })),
             h("td", null, each.disks.join(", ")),
-            h("td", null, each.quiesced ? "quiesced" : "crash-consistent"),
+            h("td", null, consistencyOf(each)),
             h("td", { class: "row-actions" }, h(Actions, { vm, snapshot: each, not })),
           ),
         ),
     ),
+  );
+}
+
+/** @param {SnapshotView} snapshot */
+function consistencyOf(snapshot) {
+  if (!snapshot.memory_pool) return snapshot.quiesced ? "quiesced" : "crash-consistent";
+  const size = snapshot.memory_mib ? `${snapshot.memory_mib} MiB` : "being written";
+  return `with memory (${size} in ${snapshot.memory_pool})`;
+}
+
+/** @param {{vm: VmView, snapshot: SnapshotView, not: string}} props */
+function PendingResume({ vm, snapshot, not }) {
+  const boot = () => {
+    const key = newKey();
+    ask({
+      title: `Boot ${vm.name} without its memory?`,
+      text: "The guest boots as after a power failure. The snapshot keeps its memory.",
+      verb: "Boot",
+      run: () => send("POST", `/vms/${vm.id}/actions/start`, { discard_memory: true }, { key }),
+    });
+  };
+  return h(
+    "p",
+    null,
+    `The next start resumes the guest from ${snapshot.name}. `,
+    h(Button, { not, onClick: boot }, "Boot instead"),
   );
 }
 
@@ -92,7 +120,9 @@ function Actions({ vm, snapshot, not }) {
 function RevertDialog({ vm, snapshot, close }) {
   const isStopped = vm.status.phase === "Stopped";
   const [starts, setStarts] = useState(false);
+  const [resumes, setResumes] = useState(true);
   const restart = starts || !isStopped;
+  const order = { ...(restart && { restart }), ...(!resumes && { memory: false }) };
   const path = `/vms/${vm.id}/snapshots/${snapshot.id}/actions/revert`;
   return h(FormDialog, {
     title: `Revert to ${snapshot.name}?`,
@@ -100,7 +130,7 @@ function RevertDialog({ vm, snapshot, close }) {
     fields: [],
     close,
     run: async (key) => {
-      await send("POST", path, restart ? { restart } : {}, { key });
+      await send("POST", path, order, { key });
       notifyRequested(`Revert of ${vm.name} to ${snapshot.name}`);
     },
     draw: () => [
@@ -118,6 +148,14 @@ function RevertDialog({ vm, snapshot, close }) {
             onChange: setStarts,
           })
         : h("p", { key: "restart" }, "The VM is powered off, reverted and started again."),
+      Boolean(snapshot.memory_pool) &&
+        h(CheckField, {
+          key: "memory",
+          label: "Resume from the saved memory",
+          hint: "Otherwise the guest boots as after a power failure.",
+          checked: resumes,
+          onChange: setResumes,
+        }),
     ],
   });
 }
@@ -131,11 +169,14 @@ function timeName() {
 function TakeDialog({ vm, close }) {
   const [name, setName] = useState(timeName);
   const [isQuiesced, setQuiesced] = useState(false);
-  const order = { name, quiesced: isQuiesced };
+  const [hasMemory, setMemory] = useState(false);
+  const [pool, setPool] = useState("");
+  const memory = hasMemory && { memory: true, ...(pool && { memory_pool: pool }) };
+  const order = { name, quiesced: isQuiesced, ...memory };
   return h(FormDialog, {
     title: `Take a snapshot of ${vm.name}`,
     verb: "Create",
-    fields: ["/name"],
+    fields: ["/name", "/memory_pool"],
     close,
     run: (key) => send("POST", `/vms/${vm.id}/snapshots`, order, { key }),
     draw: (problem) => [
@@ -156,6 +197,23 @@ function TakeDialog({ vm, close }) {
         checked: isQuiesced,
         onChange: setQuiesced,
       }),
+      vm.status.phase === "Running" &&
+        h(CheckField, {
+          key: "memory",
+          label: "Include memory",
+          hint: "A revert then resumes the guest. A busy guest is paused after 60 seconds.",
+          checked: hasMemory,
+          onChange: setMemory,
+        }),
+      hasMemory &&
+        h(TextField, {
+          key: "pool",
+          label: "Pool for the memory",
+          hint: "Only if the first disk is in Ceph: a directory pool of the VM's node.",
+          value: pool,
+          error: errorAt(problem, "/memory_pool"),
+          onChange: setPool,
+        }),
     ],
   });
 }
