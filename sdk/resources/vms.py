@@ -505,22 +505,39 @@ class VmsResource(Resource):
             {"deadline_s": deadline_s},
         ).decode(PlanView)
 
-    def start(self, vm: str, **options: Unpack[OperationOptions]) -> OperationView:
+    def start(
+        self,
+        vm: str,
+        *,
+        discard_memory: bool | UnsetType = UNSET,
+        **options: Unpack[OperationOptions],
+    ) -> OperationView:
         """Start a stopped VM.
+
+        ``discard_memory``: boot the guest, also after a revert to a snapshot with memory.
 
         ``POST /api/v1/vms/{vm}/actions/start``
         """
         return self._calls.operate(
-            "POST", f"/api/v1/vms/{segment(vm)}/actions/start", None, {}, **options
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/start",
+            None,
+            {"discard_memory": discard_memory},
+            **options,
         )
 
-    def plan_start(self, vm: str) -> PlanView:
+    def plan_start(self, vm: str, *, discard_memory: bool | UnsetType = UNSET) -> PlanView:
         """Return what ``start`` would do, and change nothing.
+
+        ``discard_memory``: boot the guest, also after a revert to a snapshot with memory.
 
         ``POST /api/v1/vms/{vm}/actions/start``
         """
         return self._calls.send(
-            "POST", f"/api/v1/vms/{segment(vm)}/actions/start", {"dry_run": True}, {}
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/start",
+            {"dry_run": True},
+            {"discard_memory": discard_memory},
         ).decode(PlanView)
 
     def stop(self, vm: str, **options: Unpack[OperationOptions]) -> OperationView:
@@ -885,11 +902,15 @@ class VmsResource(Resource):
         *,
         name: str,
         quiesced: bool | UnsetType = UNSET,
+        memory: bool | UnsetType = UNSET,
+        memory_pool: str | UnsetType | None = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
-        """Take a snapshot of all of a VM's disks.
+        """Take a snapshot of a VM's disks, or also its memory.
 
         ``quiesced``: refuse the snapshot unless the guest's agent can freeze the file systems.
+        ``memory``: also save the running guest's memory, in the pool of its first disk; if that
+        is a Ceph pool, in the directory pool ``memory_pool``.
 
         ``POST /api/v1/vms/{vm}/snapshots``
         """
@@ -897,16 +918,24 @@ class VmsResource(Resource):
             "POST",
             f"/api/v1/vms/{segment(vm)}/snapshots",
             None,
-            {"name": name, "quiesced": quiesced},
+            {"name": name, "quiesced": quiesced, "memory": memory, "memory_pool": memory_pool},
             **options,
         )
 
     def plan_create_snapshot(
-        self, vm: str, *, name: str, quiesced: bool | UnsetType = UNSET
+        self,
+        vm: str,
+        *,
+        name: str,
+        quiesced: bool | UnsetType = UNSET,
+        memory: bool | UnsetType = UNSET,
+        memory_pool: str | UnsetType | None = UNSET,
     ) -> PlanView:
         """Return what ``create_snapshot`` would do, and change nothing.
 
         ``quiesced``: refuse the snapshot unless the guest's agent can freeze the file systems.
+        ``memory``: also save the running guest's memory, in the pool of its first disk; if that
+        is a Ceph pool, in the directory pool ``memory_pool``.
 
         ``POST /api/v1/vms/{vm}/snapshots``
         """
@@ -914,7 +943,7 @@ class VmsResource(Resource):
             "POST",
             f"/api/v1/vms/{segment(vm)}/snapshots",
             {"dry_run": True},
-            {"name": name, "quiesced": quiesced},
+            {"name": name, "quiesced": quiesced, "memory": memory, "memory_pool": memory_pool},
         ).decode(PlanView)
 
     def delete_snapshot(
@@ -934,11 +963,14 @@ class VmsResource(Resource):
         snapshot: str,
         *,
         restart: bool | UnsetType = UNSET,
+        memory: bool | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Revert a VM's disks to a snapshot; with restart, also power it off and start it.
 
         ``restart``: power the VM off if it is running, and start it after the revert.
+        ``memory``: the next start resumes the guest if the snapshot has its memory; false boots
+        it.
 
         ``POST /api/v1/vms/{vm}/snapshots/{snapshot}/actions/revert``
         """
@@ -946,7 +978,7 @@ class VmsResource(Resource):
             "POST",
             f"/api/v1/vms/{segment(vm)}/snapshots/{segment(snapshot)}/actions/revert",
             None,
-            {"restart": restart},
+            {"restart": restart, "memory": memory},
             **options,
         )
 

@@ -345,6 +345,9 @@ class SnapshotView(Struct, frozen=True):
     created_at: datetime | None = None
     quiesced: bool = False
     disks: tuple[str, ...] = ()
+    memory_mib: int = 0
+    memory_pool: str = ""
+    resumes: bool = False
 
 
 class SnapshotList(Struct, frozen=True):

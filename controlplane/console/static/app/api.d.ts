@@ -389,6 +389,7 @@ export interface Bodies {
   "POST /vms/{}/actions/console": NewConsoleInput;
   "POST /vms/{}/actions/reset-tpm": TpmResetOrderInput;
   "POST /vms/{}/actions/shutdown": ShutdownOrderInput;
+  "POST /vms/{}/actions/start": StartOrderInput;
   "POST /vms/{}/actions/migrate": MigrateOrderInput;
   "POST /vms/{}/actions/clone": CloneOrderInput;
   "POST /vms/{}/actions/locate": LocateOrderInput;
@@ -4648,10 +4649,16 @@ export interface NewSilenceInput {
   comment?: string;
 }
 
-/** `quiesced`: refuse the snapshot unless the guest's agent can freeze the file systems. */
+/**
+ * `quiesced`: refuse the snapshot unless the guest's agent can freeze the file systems.
+ * `memory`: also save the running guest's memory, in the pool of its first disk; if that is a
+ * Ceph pool, in the directory pool `memory_pool`.
+ */
 export interface NewSnapshotInput {
   name: string;
   quiesced?: boolean;
+  memory?: boolean;
+  memory_pool?: string | null;
 }
 
 /** `public_key`: a line as in `authorized_keys`: type, key, and optionally a comment. */
@@ -6194,9 +6201,13 @@ export interface RetainedTpmView {
   replaced_at: string;
 }
 
-/** `restart`: power the VM off if it is running, and start it after the revert. */
+/**
+ * `restart`: power the VM off if it is running, and start it after the revert. `memory`: the
+ * next start resumes the guest if the snapshot has its memory; false boots it.
+ */
 export interface RevertOrderInput {
   restart?: boolean;
+  memory?: boolean;
 }
 
 export interface RevokeOrderInput {
@@ -6827,7 +6838,9 @@ export interface SnapshotList {
 
 /**
  * `disks` are the names of the disks in the snapshot; `quiesced`: the guest's file systems were
- * frozen while it was taken.
+ * frozen while it was taken. `memory_mib` is the size of its memory file in `memory_pool`; 0
+ * without one, and until that is written. `resumes`: the VM's next start resumes the guest from
+ * that file.
  */
 export interface SnapshotView {
   id: string;
@@ -6835,6 +6848,9 @@ export interface SnapshotView {
   created_at: string;
   quiesced: boolean;
   disks: string[];
+  memory_mib: number;
+  memory_pool: string;
+  resumes: boolean;
 }
 
 export type SourceKind = "files" | "libvirt" | "proxmox" | "unknown" | "vsphere";
@@ -7054,6 +7070,11 @@ export interface StandbyVmView {
   copies: number;
   newest_at: string | null;
   missing_s: number | null;
+}
+
+/** `discard_memory`: boot the guest, also after a revert to a snapshot with memory. */
+export interface StartOrderInput {
+  discard_memory?: boolean;
 }
 
 /** Why a VM is not moved. */
