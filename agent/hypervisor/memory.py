@@ -59,8 +59,8 @@ class GuestMemory(Protocol):
 
     async def load(
         self, name: str, generation: int, file: PoolFile, overlays: Collection[PoolFile]
-    ) -> None:
-        """Start a defined domain from a memory file, paused, with a new generation ID.
+    ) -> str:
+        """Start a defined domain from a memory file, paused; return its new generation ID, if any.
 
         The guest has the saved devices, with the files and networks of its present definition.
         Refused unless all ``overlays``, the files above the snapshot, are blank. Otherwise as

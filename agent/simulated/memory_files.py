@@ -8,7 +8,7 @@ from collections.abc import Collection, Mapping
 
 from agent.hypervisor.memory import FILE_UNUSABLE, OVERLAY_WRITTEN, MemoryProgress
 from agent.simulated import lifecycle
-from agent.simulated.guest import ConsoleLog, PauseReason, SimulatedDomain, check_generation
+from agent.simulated.guest import ConsoleLog, SimulatedDomain, check_generation
 from agent.simulated.images import Call
 from agent.simulated.node import SimulatedNodeState
 from shared.derived.snapshot_memory import whole_gib
@@ -31,6 +31,7 @@ class SavedGuest:
             domain.name, domain.uuid, domain.vm_id, 0, domain.spec, ConsoleLog(), lambda _: None
         )
         self.guest.arrive(domain, paused=True)
+        self.guest.was_paused = True  # It is loaded as if a user had paused it.
         self.tpm = state.tpms.save(domain.uuid)
         self.uefi_variables = state.uefi_variables.get(domain.name)
         self.blocks = [state.storage.read(file) for _, file in sorted(domain.disks.items())]
@@ -162,8 +163,8 @@ class SimulatedMemory:
 
     async def load(
         self, name: str, generation: int, file: PoolFile, overlays: Collection[PoolFile]
-    ) -> None:
-        def load() -> None:
+    ) -> str:
+        def load() -> str:
             state, domain, saved = self._state, self._domain(name, generation), self._saved(file)
             if saved is None:
                 raise HypervisorError(FILE_UNUSABLE)
@@ -179,9 +180,9 @@ class SimulatedMemory:
             domain.loaded_from = saved
             domain.arrive(saved.guest, paused=True)
             domain.arrived = domain.armed = False
-            domain.pause_reason = PauseReason.NONE
+            return domain.generation_id
 
-        await self._call("load_memory", name, load)
+        return await self._call("load_memory", name, load)
 
     def _saved(self, file: PoolFile) -> SavedGuest | None:
         storage = self._state.storage

@@ -34,8 +34,11 @@ async def prepare_load(hypervisor: Hypervisor, fence: Fence, desired: Desired) -
     return True
 
 
-async def load_memory(hypervisor: Hypervisor, desired: Desired) -> None:
-    """Start the defined domain from its snapshot's memory, paused. Raises HypervisorError."""
+async def load_memory(hypervisor: Hypervisor, desired: Desired) -> str:
+    """Start the defined domain from its snapshot's memory, paused; return its generation ID.
+
+    Raises HypervisorError.
+    """
     resume = desired.resume
     assert resume is not None, "the permit names the snapshot"
     if resume.obstacle:
@@ -45,7 +48,7 @@ async def load_memory(hypervisor: Hypervisor, desired: Desired) -> None:
     if snapshot.memory is None or not overlays:
         raise HypervisorError("the VM's disks are no longer those of the snapshot")
     name, generation = desired.domain_name, desired.generation
-    await hypervisor.memory.load(name, generation, snapshot.memory.file, overlays)
+    return await hypervisor.memory.load(name, generation, snapshot.memory.file, overlays)
 
 
 def with_remedy(desired: Desired, error: HypervisorError) -> HypervisorError:

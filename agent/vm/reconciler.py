@@ -570,6 +570,7 @@ class VmReconciler:
         self._actions.forget(vm_id)
         self._io_pauses.forget(vm_id)
         self._tap_faults.pop(vm_id, None)
+        self._starts.generation_ids.pop(vm_id, None)
         self._tpms.forget(vm_id)
         for optional in (self._firewalls, self._programs):
             if optional is not None:

@@ -82,6 +82,9 @@ class VmReporter:
             log.error("%s: %s", desired.name, mismatch)
             generation, fault = domain.generation, problem_of(mismatch)
         report = self._reports.answer(desired, generation, domain, fault)
+        if desired.resume is not None:
+            generation_id = self._starts.generation_ids.get(desired.vm_id, "")
+            report = replace(report, generation_id=generation_id)
         self.powers[desired.vm_id] = report.power
         self.send(report)
 

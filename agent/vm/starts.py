@@ -43,6 +43,8 @@ class Starts:
         self._health = health
         self._tpms = tpms
         self.faults: dict[str, Problem] = {}
+        # Those of guests that their last start has resumed from memory.
+        self.generation_ids: dict[str, str] = {}
 
     async def start(self, desired: Desired, *, is_new: bool, has_seed: bool = False) -> bool:
         """Start a VM; its permit is used up, durably, before libvirt is asked to start.
@@ -51,6 +53,7 @@ class Starts:
         ``has_seed``: the cloud-init disk of its last start is used again.
         """
         self.faults.pop(desired.vm_id, None)
+        self.generation_ids.pop(desired.vm_id, None)
         try:
             await check_ovn(self._hypervisor, desired, runs=False)
             if not await self._disks.make(desired):
@@ -101,7 +104,7 @@ class Starts:
         """Resume the guest from memory. If this is interrupted, it resumes like any paused one."""
         from agent.vm.memory_loads import load_memory
 
-        await load_memory(self._hypervisor, desired)
+        self.generation_ids[desired.vm_id] = await load_memory(self._hypervisor, desired)
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         await self.before_run(desired)
         await self._hypervisor.resume(desired.domain_name, desired.generation)

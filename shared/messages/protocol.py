@@ -243,6 +243,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     memory_mib: int = 0
     # The generation had ``Desired.resume``, and its guest has certainly not run.
     memory_unused: bool = False
+    # The one that libvirt has given a guest that was resumed from memory.
+    generation_id: str = ""
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):

@@ -27,6 +27,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     One of ``ceph_every`` has a Ceph pool, with VMs from images that get deleted.
     In one of ``copies_every``, copies of nodes boot on spare machines.
     In one of ``reverts_every``, VMs are reverted with a restart.
+    In one of ``memory_every``, guests are saved in snapshots with memory, and resumed.
     Without ``markers``, shared pools are not verified, and nodes report each change of free space;
     the seeds of most planted bugs depend on that.
     ``webhooks`` get the events, also days after all else has come to rest.
@@ -55,6 +56,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     ceph_every: int = 0
     copies_every: int = 0
     reverts_every: int = 0
+    memory_every: int = 0
     markers: bool = False
     webhooks: bool = False
     tpms: bool = False
@@ -85,6 +87,7 @@ EVERYTHING = SimulationSettings(
     ceph_every=7,
     copies_every=3,
     reverts_every=5,
+    memory_every=4,
     markers=True,
     restores=(2, 6, 8, 10),
 )

@@ -51,6 +51,7 @@ from tests.sim.workloads.disk_moves import DiskMoves, MovedDisks
 from tests.sim.workloads.imports import Imports
 from tests.sim.workloads.ledger import DiskTrouble, audit, before_midnight
 from tests.sim.workloads.losses import Losses
+from tests.sim.workloads.memory import MemorySnapshots
 from tests.sim.workloads.next_sizes import NextSizes
 from tests.sim.workloads.overlays import Overlays
 from tests.sim.workloads.rebalances import VMS_MAX, Rebalances
@@ -364,6 +365,11 @@ class _Run:
             if every > 0 and self._seed % every == 0 and not upgrades:
                 reverts = Reverts(cluster, self._judge.replay, self._seed, workload.client.outcomes)
                 tasks.create_task(reverts.run(self._settings.duration_s))
+            every = self._settings.memory_every
+            if every > 0 and self._seed % every == every - 1 and not upgrades:
+                outcomes = workload.client.outcomes
+                memory = MemorySnapshots(cluster, self._judge.replay, self._seed, outcomes)
+                tasks.create_task(memory.run(self._settings.duration_s))
             every = self._settings.next_sizes_every
             if every > 0 and self._seed % every == 0 and not upgrades:
                 next_sizes = NextSizes(cluster, self._judge.replay, self._seed)

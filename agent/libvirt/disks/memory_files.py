@@ -97,21 +97,23 @@ class LibvirtMemory:
 
     async def load(
         self, name: str, generation: int, file: PoolFile, overlays: Collection[PoolFile]
-    ) -> None:
+    ) -> str:
         if not await self.stored_bytes(file):
             raise HypervisorError(FILE_UNUSABLE)
         for overlay in overlays:
             if not await self._disks.is_blank(overlay.pool, overlay.name):
                 raise HypervisorError(OVERLAY_WRITTEN)
-        path = await self._path(file)
+        path, generation_ids = await self._path(file), list[str]()
 
         def restore(domain: libvirt.virDomain) -> None:
             connection = domain.connect()
             defined = domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE)
             xml = xml_for_load(connection.saveImageGetXMLDesc(path, 0), defined)
             connection.restoreFlags(path, xml, libvirt.VIR_DOMAIN_SAVE_PAUSED)
+            generation_ids.append(etree.fromstring(domain.XMLDesc(0)).findtext("genid", ""))
 
         await self._launch(name, generation, restore)
+        return generation_ids[0]
 
     async def _path(self, file: PoolFile) -> str:
         return str(await self._pools.target(file.pool) / file.name)

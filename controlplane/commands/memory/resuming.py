@@ -70,6 +70,9 @@ def observe_resume(vm: Vm, report: VmReport) -> Vm:
     if resume is None:
         return vm
     if report.power in RUNNING_POWERS:
+        if report.generation_id and report.generation == resume.generation:
+            # Otherwise the guest would take its next boot for another revert.
+            vm = replace(vm, generation_id=report.generation_id)
         return with_resume(vm, None)
     has_ended = attempt is not None and attempt.state is AttemptState.ENDED
     if has_ended and report.memory_unused and report.generation == resume.generation:

@@ -1,4 +1,4 @@
-"""Adds pools, volumes, one of them unused, I/O limits, a snapshot with a revert and one with memory."""
+"""Adds pools, volumes, one of them unused, I/O limits, and snapshots, one with memory."""
 
 from __future__ import annotations
 

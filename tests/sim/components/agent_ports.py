@@ -38,6 +38,7 @@ from shared.messages.vault import VaultPlace
 from shared.parts.attachments import PoolFile, Port
 from shared.parts.ovn import OvnFacts
 from tests.sim.components.libvirtd import Libvirtd, Observer
+from tests.sim.components.memory_ports import ProcessMemory
 from tests.sim.components.process import Process, never_mind, outside
 from tests.sim.observers.events import Pausing, Restarting, SetOut
 
@@ -186,6 +187,7 @@ class ProcessHypervisor:
         self._calls = LibvirtdCalls(process, libvirtd)
         self.pools = ProcessPools(self._calls, libvirtd._driver.pools)
         self.tpm = ProcessTpms(self._calls)
+        self.memory = ProcessMemory(self._calls)
         self.firewalls = ProcessFirewalls(self._calls, libvirtd)
 
     def answers(self) -> bool:

@@ -17,8 +17,10 @@ from msgspec import Struct
 
 from agent.hypervisor.port import DomainListener, Hypervisor
 from agent.simulated.driver import SimulatedDriver
+from agent.simulated.memory_files import SavedGuest
 from agent.simulated.node import SimulatedNodeState
 from shared.derived.ceph_images import base_volume, image_of_volume
+from shared.derived.snapshot_memory import is_memory_file
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
@@ -29,6 +31,7 @@ from tests.sim.observers.events import (
     Ended,
     Erased,
     Left,
+    MemoryResumed,
     Pausing,
     Restarting,
     Resumed,
@@ -257,6 +260,8 @@ class Libvirtd:
         self._observe(Erased(self.node, vm_id))
 
     def erased_volume(self, pool: str, volume: str) -> None:
+        if is_memory_file(volume):
+            return  # ``settled.py`` compares these files with the records.
         if image := image_of_volume(volume):
             over = self._state.storage.over
             overlays = tuple(key[1] for key in over if (key[0], over[key]) == (pool, volume))
@@ -324,6 +329,15 @@ class Libvirtd:
                 paused, spec = ours[vm_id].power is ObservedPower.PAUSED, ours[vm_id].spec
                 size = None if spec is None else (spec.vcpus, spec.memory_mib)
                 self._observe(Started(self.node, self.boot_id, vm_id, generation, paused, size))
+        self._see_resumes()
+
+    def _see_resumes(self) -> None:
+        for domain in self._state.domains.values():
+            saved = domain.loaded_from
+            if isinstance(saved, SavedGuest) and domain.power is ObservedPower.RUNNING:
+                domain.loaded_from = None
+                blocks = [self._state.storage.read(f) for _, f in sorted(domain.disks.items())]
+                self._observe(MemoryResumed(domain.name, blocks == saved.blocks))
 
     def _see_arrivals(self, arrived: dict[str, int]) -> None:
         known, self._arrived = self._arrived, arrived

@@ -59,6 +59,7 @@ I39 addresses             address_has_one_guest
 I40 filters               filter_is_removed_by_decision
 I41 admission rules       denied_vm_is_not_recorded
 I42 reverts               revert_follows_the_end_of_the_guest, no_start_overtakes_a_revert
+I43 saved memory          memory_is_resumed_once
 """
 
 from __future__ import annotations
@@ -74,6 +75,7 @@ from tests.sim.invariants import (
     guests,
     imports,
     losses,
+    memory,
     moves,
     next_sizes,
     overlays,
@@ -159,6 +161,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     disk_moves.moved_disk_keeps_its_data,
     reverts.revert_follows_the_end_of_the_guest,
     reverts.no_start_overtakes_a_revert,
+    memory.memory_is_resumed_once,
     standbys.copy_is_the_disk,
     standbys.current_standby_can_start,
     standbys.standby_start_is_proven,

@@ -12,6 +12,7 @@ from controlplane.commands.node.fencing import FENCE
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.state import ClusterState
 from shared.derived.ceph_images import image_of_volume
+from shared.derived.snapshot_memory import is_memory_file, memories, memory_files
 from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
@@ -127,6 +128,8 @@ def nothing_is_left_over(replay: Replay, found: Found) -> Iterator[str]:
     wanted = {file.name for vm in vms for file in own_files(vm.id, vm.spec, vm.disks)}
     # An attached volume may lie over the files of a copy.
     wanted |= {file.name for vm in vms for file in all_files(vm.id, vm.spec, vm.disks)}
+    wanted |= {file.name for vm in vms for file in memory_files(vm.disks)}
+    yield from _lost_or_stray_memory(replay, found, vms)
     wanted |= _salvaged_files(replay, found) | _files_of_copies(replay, found)
     for volume in found.volumes:
         if volume not in wanted and not names_volume(volume):
@@ -136,10 +139,27 @@ def nothing_is_left_over(replay: Replay, found: Found) -> Iterator[str]:
     for volume in found.shared_volumes:
         if names_volume(volume) or volume in needed or image_of_volume(volume):
             continue
+        if is_memory_file(volume):
+            continue
         if volume.rpartition("-")[0] not in replay.vms:
             yield f"the shared pool has a stray volume {volume}"
         elif _is_stray_copy(replay, volume):
             yield f"the shared pool has {volume}, which is no file of its VM's disks"
+
+
+def _lost_or_stray_memory(replay: Replay, found: Found, here: list[Vm]) -> Iterator[str]:
+    for vm in here:
+        for memory in memories(vm.disks) if not vm.deleting else ():
+            if memory.stored_mib and memory.file.name not in (
+                *found.volumes,
+                *found.shared_volumes,
+            ):
+                yield f"{found.node} lacks {memory.file.name}"
+    for volume in filter(is_memory_file, found.shared_volumes):
+        vm = replay.vms.get(volume.partition("+")[0])
+        is_away = vm is not None and any(replay.nodes[node].is_off for node in nodes_of(vm))
+        if not is_away and (vm is None or all(f.name != volume for f in memory_files(vm.disks))):
+            yield f"the shared pool has a stray volume {volume}"
 
 
 def _is_stray_copy(replay: Replay, volume: str) -> bool:

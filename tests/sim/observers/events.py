@@ -224,6 +224,13 @@ class BaseImageDeleted(Struct, frozen=True):
     overlays: tuple[str, ...]
 
 
+class MemoryResumed(Struct, frozen=True):
+    """A guest runs from a snapshot's memory; ``has_its_disks``: they are as it has left them."""
+
+    vm_id: str
+    has_its_disks: bool
+
+
 class WrongClone(Struct, frozen=True):
     """A clone may start, whose disks are not what its original had."""
 
@@ -288,6 +295,7 @@ SimEvent = (
     | SetOut
     | StillRuns
     | Resumed
+    | MemoryResumed
     | Ended
     | Erased
     | Restarting

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.vm_properties import (
     attempt_generation,
     files_of,
@@ -33,6 +34,7 @@ from tests.sim.observers.events import (
     Ended,
     Erased,
     Left,
+    MemoryResumed,
     RecordsLost,
     Restarting,
     Resumed,
@@ -94,6 +96,8 @@ class Replay:
         # Attempts that a user has paused; and those on the move, which libvirt has stand still.
         self.pausable: dict[Attempts, None] = {}
         self.movable: dict[Attempts, None] = {}
+        # By VM: the last revert after which a guest has run.
+        self.used_reverts: dict[str, int] = {}
         # The numbers of the requests to restart a guest, and how often agents have done so.
         self.restarts_asked: dict[Attempts, dict[int, None]] = {}
         self.restarts_made: dict[Attempts, int] = {}
@@ -114,6 +118,7 @@ class Replay:
         self._earlier: dict[Right, None] = {}
 
     def take(self, event: SimEvent) -> None:
+        self._note_used_revert(event)
         if isinstance(event, Committed):
             self._commit(event)
         elif isinstance(event, Started | Resumed | Left | Ended):
@@ -146,6 +151,18 @@ class Replay:
             self.teams.sign_ons.take(event)
         elif isinstance(event, DecisionEvent):
             self.decisions.take(event)
+
+    def _note_used_revert(self, event: SimEvent) -> None:
+        """Note a guest that runs; one that libvirt starts late has the disks from before."""
+        if not isinstance(event, Started | MemoryResumed) or event.vm_id not in self.vms:
+            return
+        vm = self.vms[event.vm_id]
+        attempt = vm.status.attempt
+        if isinstance(event, Started):
+            is_awaited = attempt is not None and attempt.state is AttemptState.PERMITTED
+            if event.paused or not is_awaited or event.generation != attempt_generation(vm):
+                return
+        self.used_reverts[vm.id] = vm.disks.rewound
 
     def _hear_of_end(self, event: SaidOff) -> None:
         self.proofs[event.node, event.boot_id] = None
@@ -316,7 +333,7 @@ class Replay:
             self.stoppable[vm.id, attempt_generation(vm)] = None
         if vm.deleting:
             self.removable[vm.id, ""] = None
-        if vm.spec.power is Power.PAUSED:
+        if vm.spec.power is Power.PAUSED or memory_to_write(vm.disks):
             self.pausable[vm.id, attempt_generation(vm)] = None
         request = vm.request
         if request is not None and request.kind in (RequestKind.REBOOT, RequestKind.RESET):

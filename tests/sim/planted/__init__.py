@@ -38,6 +38,7 @@ from tests.sim.invariants import (
 )
 from tests.sim.invariants.ceph_images import base_image_outlives_its_disks
 from tests.sim.invariants.ledger import ledger_is_what_was_committed
+from tests.sim.invariants.memory import memory_is_resumed_once
 from tests.sim.planted import (
     agents,
     cloning,
@@ -60,6 +61,7 @@ from tests.sim.planted import (
 )
 from tests.sim.planted.ceph_images import base_image_is_deleted_under_a_disk
 from tests.sim.planted.copies import firmware_uuid_is_enough
+from tests.sim.planted.memory import memory_is_loaded_twice
 from tests.sim.planted.stopped_moves import copies_are_not_flushed, old_files_go_before_the_commit
 from tests.sim.settings import RESTORES_CYCLE, SimulationSettings
 from tests.sim.simulation import simulate
@@ -145,6 +147,7 @@ RESTARTS = SimulationSettings(
 COPIES = replace(NO_LOSSES, copies_every=1, operations=20, faults=0, duration_s=200.0)
 CROWDED = replace(NO_LOSSES, crowded=True, faults=0, duration_s=200.0)
 REVERTS = replace(NO_LOSSES, reverts_every=1, operations=12, faults=0, duration_s=120.0)
+MEMORY = replace(NO_LOSSES, memory_every=1, operations=12, faults=0, duration_s=120.0)
 REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
 TPMS = replace(
     NO_LOSSES,
@@ -313,6 +316,7 @@ PLANTED: tuple[PlantedBug, ...] = (
         reverts.revert_follows_the_end_of_the_guest,
         among=REVERTS,
     ),
+    PlantedBug(memory_is_loaded_twice, memory_is_resumed_once, among=MEMORY),
     PlantedBug(copies_are_not_flushed, moves.owner_has_the_files, among=STOPPED_MOVES),
     PlantedBug(old_files_go_before_the_commit, guests.erased_was_deleted, among=STOPPED_MOVES),
     PlantedBug(free_vms.old_node_is_not_awaited, guests.single_runner, among=RESTARTS),

@@ -280,6 +280,7 @@ REPORT = protocol.VmReport(
     taps_unread=True,
     memory_mib=900,
     memory_unused=True,
+    generation_id="6f8df916-18df-4348-943c-865152a3aeae",
     tap_fault="NIC 52:54:00:00:00:01: bridge br0 is down",
 )
 
@@ -300,6 +301,7 @@ DESIRED = protocol.Desired(
     request=REQUEST,
     migration=protocol.MigrationOrder(
         operation="op-k3f9q2000000000000000000cc",
+        memory=(MEMORY_FILE,),
         role=protocol.MigrationRole.SOURCE,
         stage=migration.MigrationStage.TRANSFER,
         generation=8,
