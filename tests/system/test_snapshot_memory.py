@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import signal
+import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
 
@@ -18,7 +19,7 @@ from tests.lab.state import agent_program, libvirtd_program
 pytestmark = pytest.mark.lab
 
 # The guest's root file system is in RAM.
-COUNT = "echo $(($(cat /counter 2>/dev/null) + 1)) | tee /counter"
+COUNT = "count=$(cat /counter 2>/dev/null); echo $((count + 1)) >/counter"
 DIRTY = "while true; do dd if=/dev/urandom of=/noise bs=1M count=24 conv=notrunc; done 2>/dev/null"
 
 
@@ -95,7 +96,16 @@ def test_vm_waits_for_its_hardware_and_resumes_once(cluster: TpmCluster) -> None
     cluster.novacron("vm set pc --vcpus 1")
     cluster.novacron("vm start pc")
     assert state(cluster) == then
+    guest = cluster.guest("pc")
+    wait_for(lambda: abs(int(guest.run("date +%s")) - time.time()) < 5, "the guest's clock")
     cluster.take_backup("pc")
+
+    then = advance(cluster)
+    cluster.novacron("vm snapshot take pc resumed --memory")
+    cluster.novacron("vm snapshot rm pc then --yes")
+    advance(cluster)
+    cluster.novacron("vm snapshot revert pc resumed --restart --yes")
+    assert state(cluster) == then
 
     generation = cluster.api.vm("pc").status.generation
     cluster.lab.restart_node("n2")

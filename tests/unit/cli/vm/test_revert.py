@@ -18,6 +18,17 @@ def test_restart_is_sent_and_reported(cli: Cli, api: FakeApi) -> None:
     assert api.sent("POST")[0].json() == {"restart": True}
 
 
+def test_memory_options_are_sent(cli: Cli, api: FakeApi) -> None:
+    for path in (PATH, "vms/web-1/snapshots", "vms/web-1/actions/start"):
+        api.on("POST", path, an_operation("succeeded"))
+    assert cli.run(*WORDS, "--no-memory") == 0
+    assert cli.run("vm", "snapshot", "take", "web-1", "a", "--memory", "--memory-pool", "nfs") == 0
+    assert cli.run("vm", "start", "web-1", "--discard-memory") == 0
+    revert, take, start = (request.json() for request in api.sent("POST"))
+    assert (revert, start) == ({"memory": False}, {"discard_memory": True})
+    assert (take["memory"], take["memory_pool"]) == (True, "nfs")
+
+
 def test_plain_revert_has_no_field_that_an_older_replica_refuses(cli: Cli, api: FakeApi) -> None:
     api.on("POST", PATH, an_operation("succeeded", kind="vm.revert"))
     assert cli.run(*WORDS) == 0
