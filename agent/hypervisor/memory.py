@@ -49,6 +49,10 @@ class GuestMemory(Protocol):
         """End a domain's snapshot, unless it is about to succeed; does nothing without one."""
         ...
 
+    async def recover(self, name: str, generation: int, file: PoolFile) -> None:
+        """Resume a guest that looks migrated because libvirtd died while ``file`` was written."""
+        ...
+
     async def spare_bytes(self, pool: str) -> int:
         """Return a pool's free space less what must stay free for guests; may be negative."""
         ...

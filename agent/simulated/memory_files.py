@@ -147,6 +147,9 @@ class SimulatedMemory:
 
         await self._call("abort_memory", name, abort)
 
+    async def recover(self, name: str, generation: int, file: PoolFile) -> None:
+        """A simulated guest resumes by itself."""
+
     async def spare_bytes(self, pool: str) -> int:
         state = self._state
         return await self._call(

@@ -114,6 +114,13 @@ class MemorySnapshots:
             await self._hypervisor.pause(name, generation)
         return True
 
+    async def recover(self, domain: DomainInfo, memory: SnapshotMemory) -> DomainInfo | None:
+        """Return a domain that looked migrated, after resuming it if its snapshot was the cause."""
+        if domain.power is not ObservedPower.PAUSED or domain.generation != memory.generation:
+            return domain
+        await self._port.recover(domain.name, domain.generation, memory.file)
+        return await self._hypervisor.domain(domain.name)
+
     async def finish(self, desired: Desired, memory: SnapshotMemory, *, runs: bool) -> int:
         """Return the MiB of the memory file, once the disks have their overlays; 0 deletes it."""
         stored_bytes = 0

@@ -7,10 +7,13 @@ import signal
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 
 import pytest
 
+from tests.lab.faults.slow_snapshots import slow_next_snapshot
 from tests.lab.guests.obeying_guest import ObeyingGuest
+from tests.lab.layout import LOG_DIR
 from tests.lab.observers.audit import virsh
 from tests.lab.scenarios.cli_cluster import wait_for
 from tests.lab.scenarios.tpm_cluster import TpmCluster, tpm_cluster
@@ -20,7 +23,10 @@ pytestmark = pytest.mark.lab
 
 # The guest's root file system is in RAM.
 COUNT = "count=$(cat /counter 2>/dev/null); echo $((count + 1)) >/counter"
-DIRTY = "while true; do dd if=/dev/urandom of=/noise bs=1M count=24 conv=notrunc; done 2>/dev/null"
+DIRTY = (
+    "dd if=/dev/urandom of=/a bs=1M count=16; "
+    "while true; do dd if=/a of=/b bs=1M conv=notrunc; done 2>/dev/null"
+)
 
 
 @pytest.fixture
@@ -121,20 +127,20 @@ def test_busy_guest_is_saved_whoever_dies(cluster: TpmCluster) -> None:
     then, guest = advance(cluster), cluster.guest("pc")
     guest.start(DIRTY)
 
-    def take_while_killing(name: str, program: str) -> str:
+    def take_while_killing(name: str, program: str, mib_per_s: int) -> str:
         with ThreadPoolExecutor() as pool:
-            # QEMU now never finds the rest small enough for the final pause.
-            monitor(guest, "migrate_set_parameter downtime-limit 0")
             command = f"vm snapshot take pc {name} --memory"
             taking = pool.submit(cluster.novacron, command, check=False)
-            wait_for(lambda: "Snapshot" in virsh(guest.node, "domjobinfo", guest.domain), "the job")
+            pool_dir = guest.node.inside(Path("/var/lib/libvirt/images"))
+            slow_next_snapshot(guest.node.libvirt_uri, guest.domain, pool_dir, mib_per_s)
             os.kill(cluster.lab.link.pid_of(program), signal.SIGKILL)
             return taking.result()
 
-    assert "was not saved" in take_while_killing("lost", libvirtd_program("n1"))
+    assert "was not saved" in take_while_killing("lost", libvirtd_program("n1"), 200)
     wait_for(lambda: not memory_files(cluster), "the partial file to be deleted")
     assert state(cluster) == then
-    print(take_while_killing("then", agent_program("n1")))
+    assert "now has the snapshot" in take_while_killing("then", agent_program("n1"), 8)
+    assert "paused until the rest" in (LOG_DIR / f"{agent_program('n1')}.log").read_text()
     advance(cluster)
     cluster.novacron("vm snapshot revert pc then --restart --yes")
     assert state(cluster) == then

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 from collections.abc import Awaitable, Callable, Collection, Mapping
 from functools import partial
@@ -11,17 +12,21 @@ from lxml import etree
 
 from agent.hypervisor.memory import FILE_UNUSABLE, OVERLAY_WRITTEN, MemoryProgress
 from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.disks.disk_copies import ask_qemu
 from agent.libvirt.disks.guest_disks import LibvirtDisks, snapshot_element
 from agent.libvirt.domains import lifecycle
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.streams import OpenVolume
 from agent.libvirt.xml.saved_domain import xml_for_load
-from shared.errors import HypervisorError
+from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.parts.attachments import PoolFile
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 
-# libvirt writes another first line until the file is complete.
-_COMPLETE = b"LibvirtQemudSave"
+# The first bytes of a memory file.
+_PARTIAL, _COMPLETE = b"LibvirtQemudPart", b"LibvirtQemudSave"
+# A query in the job's first moments waits for the job's end, and would hold up the VM's stop.
+_PROGRESS_LIMIT_S = 3.0 * TIMEOUT_FACTOR
 _ENDED = (libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_NO_DOMAIN)
 
 Launch = Callable[[str, int, lifecycle.DomainAct], Awaitable[None]]
@@ -71,7 +76,11 @@ class LibvirtMemory:
             domain = lifecycle.find_domain(connection, name)
             return None if domain is None else _progress(domain)
 
-        return await self._link.read_job(read)
+        try:
+            async with asyncio.timeout(_PROGRESS_LIMIT_S):
+                return await self._link.read_job(read)
+        except TimeoutError as error:
+            raise HypervisorUnavailable("libvirt does not report the snapshot yet") from error
 
     async def abort(self, name: str, generation: int) -> None:
         def abort(domain: libvirt.virDomain) -> None:
@@ -81,19 +90,30 @@ class LibvirtMemory:
 
         await self._link.act(partial(lifecycle.act_on, name=name, generation=generation, act=abort))
 
+    async def recover(self, name: str, generation: int, file: PoolFile) -> None:
+        def resume(domain: libvirt.virDomain) -> None:
+            if domain.jobStats(0)["type"] or tuple(domain.state()) != lifecycle.PAUSED_MIGRATING:
+                return
+            try:
+                domain.resume()
+            except libvirt.libvirtError as error:
+                if error.get_error_code() != libvirt.VIR_ERR_RESOURCE_BUSY:
+                    raise
+                # QEMU paused the guest while no libvirtd was there to release its leases.
+                ask_qemu(domain, "cont")
+
+        if (await self._read(file))[0] == _PARTIAL:
+            await self._link.act(
+                partial(lifecycle.act_on, name=name, generation=generation, act=resume)
+            )
+
     async def spare_bytes(self, pool: str) -> int:
         free_bytes = await self._pools.call(pool, partial(volumes.free_bytes, pool=pool))
         return free_bytes - self._pools.space.reserve_bytes(pool)
 
     async def stored_bytes(self, file: PoolFile) -> int:
-        def read(connection: libvirt.virConnect) -> int:
-            volume = volumes.find_volume(volumes.find_pool(connection, file.pool), file.name)
-            if volume is None:
-                return 0
-            data = OpenVolume(connection, volume)
-            return data.sizes()[0] if data.read(0, len(_COMPLETE)) == _COMPLETE else 0
-
-        return await self._pools.call(file.pool, read)
+        magic, size_bytes = await self._read(file)
+        return size_bytes if magic == _COMPLETE else 0
 
     async def load(
         self, name: str, generation: int, file: PoolFile, overlays: Collection[PoolFile]
@@ -114,6 +134,18 @@ class LibvirtMemory:
 
         await self._launch(name, generation, restore)
         return generation_ids[0]
+
+    async def _read(self, file: PoolFile) -> tuple[bytes, int]:
+        """Return a file's first bytes and its size."""
+
+        def read(connection: libvirt.virConnect) -> tuple[bytes, int]:
+            volume = volumes.find_volume(volumes.find_pool(connection, file.pool), file.name)
+            if volume is None:
+                return b"", 0
+            data = OpenVolume(connection, volume)
+            return bytes(data.read(0, len(_COMPLETE))), data.sizes()[0]
+
+        return await self._pools.call(file.pool, read)
 
     async def _path(self, file: PoolFile) -> str:
         return str(await self._pools.target(file.pool) / file.name)

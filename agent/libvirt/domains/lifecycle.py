@@ -73,7 +73,7 @@ _MIGRATED = frozenset(
         (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_POSTCOPY_FAILED),
     }
 )
-_PAUSED_MIGRATING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
+PAUSED_MIGRATING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_MIGRATION)
 _QUERY_STATUS = '{"execute": "query-status"}'
 _STARTING = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_STARTING_UP)
 _IO_ERROR = (libvirt.VIR_DOMAIN_PAUSED, libvirt.VIR_DOMAIN_PAUSED_IOERROR)
@@ -171,7 +171,7 @@ def state_of(domain: libvirt.virDomain) -> tuple[int, int]:
     paused by a user: libvirt gives it the reason of one that has migrated away.
     """
     state, reason = domain.state()
-    if (state, reason) != _PAUSED_MIGRATING:
+    if (state, reason) != PAUSED_MIGRATING:
         return state, reason
     try:
         if read_note(domain, LOADED_NOTE) is None:
@@ -401,7 +401,7 @@ def resume(domain: libvirt.virDomain) -> None:
         domain.pMWakeup(0)  # the guest suspended itself
     elif state not in _RUNNING_STATES:
         domain.resume()
-    if (state, reason) == _PAUSED_MIGRATING and read_note(domain, LOADED_NOTE) is not None:
+    if (state, reason) == PAUSED_MIGRATING and read_note(domain, LOADED_NOTE) is not None:
         write_note(domain, LOADED_PREFIX, LOADED_NOTE, None)
 
 

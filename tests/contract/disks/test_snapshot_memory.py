@@ -15,7 +15,7 @@ from agent.hypervisor.disk_plan import WantedDisk
 from agent.hypervisor.memory import FILE_UNUSABLE, OVERLAY_WRITTEN
 from agent.hypervisor.port import DomainDefinition, Hypervisor
 from agent.libvirt.driver import LibvirtDriver
-from shared.errors import HypervisorError
+from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.file_orders import FileCopy
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
@@ -27,7 +27,8 @@ from tests.contract.hypervisor_worlds import (
     libvirt_driver,
     libvirt_settings,
 )
-from tests.contract.libvirt_process import libvirt_process
+from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
+from tests.lab.faults.slow_snapshots import slow_next_snapshot
 from tests.worlds.contract.guest_disks import ROOT, ROOT_1, ROOT_2
 from tests.worlds.contract.hypervisor import (
     NAME,
@@ -40,6 +41,7 @@ from tests.worlds.contract.hypervisor import (
     run_guest,
     until,
     until_counts,
+    until_power,
     world,
 )
 
@@ -84,15 +86,14 @@ async def top_file(driver: Hypervisor) -> str:
     return (await driver.disks.attached(NAME, 1))[0].files[-1]
 
 
-async def endless_snapshot(world: World) -> asyncio.Task[None]:
-    """Begin the snapshot of a guest that always has too much changed memory left."""
-    if isinstance(world, SimulatedWorld):
-        world.state.domains[NAME].needs_pause_ms = 10_000
-    else:
-        assert isinstance(world, LibvirtWorld)
-        command = "migrate_set_parameter downtime-limit 0"
-        await asyncio.to_thread(world.process.virsh, "qemu-monitor-command", "--hmp", NAME, command)
+async def slow_snapshot(world: World) -> asyncio.Task[None]:
+    """Begin a snapshot that takes more than a minute."""
     task = asyncio.create_task(take(world.driver))
+    if isinstance(world, LibvirtWorld):
+        process = world.process
+        await asyncio.to_thread(slow_next_snapshot, process.uri, NAME, process.pool_dir, 1)
+    elif isinstance(world, SimulatedWorld):
+        world.state.domains[NAME].needs_pause_ms = 10_000
 
     async def has_written() -> bool:
         progress = await world.driver.memory.progress(NAME)
@@ -145,20 +146,22 @@ async def has_booted_again(driver: Hypervisor) -> bool:
 
 @pytest.mark.long
 @pytest.mark.both_debians
-async def test_endless_snapshot_can_be_aborted_and_ends_once_the_guest_is_paused(
+async def test_snapshot_can_be_aborted_or_finished_in_a_pause(
     world: World,
 ) -> None:
     driver = world.driver
     await boot(driver)
-    task = await endless_snapshot(world)
+    task = await slow_snapshot(world)
     await driver.memory.abort(NAME, 1)
     with pytest.raises(HypervisorError):
         await task
     assert (await top_file(driver), await driver.memory.stored_bytes(MEMORY)) == (ROOT, 0)
     counted = await until_counts(driver, await last_count(driver))
 
-    task = await endless_snapshot(world)
+    task = await slow_snapshot(world)
     await driver.pause(NAME, 1)
+    if isinstance(world, LibvirtWorld):
+        await asyncio.to_thread(world.process.virsh, "migrate-setspeed", NAME, "1000")
     await task
     assert (await top_file(driver), await power_of(driver)) == (ROOT_1, ObservedPower.RUNNING)
     await until_counts(driver, await last_count(driver))
@@ -188,6 +191,36 @@ async def test_uefi_guest_resumes_with_the_variables_of_its_snapshot(world: Worl
     await assert_resumes(driver, counted)
     await until(read_variables, "the variables")
     assert found[NAME] == saved
+
+
+@pytest.mark.long
+@pytest.mark.libvirt
+@pytest.mark.both_debians
+async def test_guest_runs_again_if_its_memory_was_written_without_libvirtd(
+    libvirtd: LibvirtProcess,
+) -> None:
+    async def is_at_rest() -> bool:
+        size_bytes = path.stat().st_size
+        await asyncio.sleep(2)
+        return path.stat().st_size == size_bytes
+
+    path = libvirtd.pool_dir / MEMORY.name
+    async with libvirt_driver(libvirt_settings(libvirtd)) as driver:
+        await boot(driver)
+        task = await slow_snapshot(LibvirtWorld(libvirtd, driver))
+        await asyncio.to_thread(libvirtd.virsh, "migrate-setspeed", NAME, "20")
+        libvirtd.kill()
+        with pytest.raises(HypervisorUnavailable):
+            await task
+    await until(is_at_rest, "the end of the file")
+    await asyncio.to_thread(libvirtd.start)
+    async with libvirt_driver(libvirt_settings(libvirtd)) as driver:
+        await driver.memory.recover(NAME, 1, MEMORY)
+        await until_power(driver, ObservedPower.RUNNING)
+        assert (await top_file(driver), await driver.memory.stored_bytes(MEMORY)) == (ROOT, 0)
+        await take(driver)
+        await until_counts(driver, await last_count(driver))
+        await remove_all(driver)
 
 
 @pytest.fixture

@@ -37,6 +37,9 @@ class ProcessMemory:
     async def abort(self, name: str, generation: int) -> None:
         await self._calls.act(lambda driver: driver.memory.abort(name, generation))
 
+    async def recover(self, name: str, generation: int, file: PoolFile) -> None:
+        await self._calls.act(lambda driver: driver.memory.recover(name, generation, file))
+
     async def spare_bytes(self, pool: str) -> int:
         return await self._calls.quick(lambda driver: driver.memory.spare_bytes(pool))
 
