@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import uuid
 from collections.abc import Collection, Mapping
 
 from agent.hypervisor.memory import FILE_UNUSABLE, OVERLAY_WRITTEN, MemoryProgress
@@ -15,6 +14,7 @@ from shared.derived.snapshot_memory import whole_gib
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
+from shared.runtime.ids import domain_uuid
 from shared.text.units import MIB
 
 WRITE_S = 0.5
@@ -179,7 +179,7 @@ class SimulatedMemory:
             if saved.uefi_variables is not None:
                 state.uefi_variables[name] = saved.uefi_variables
             if domain.generation_id:
-                domain.generation_id = str(uuid.uuid5(uuid.UUID(domain.uuid), str(generation)))
+                domain.generation_id = domain_uuid(f"{domain.uuid}/{generation}")
             domain.loaded_from = saved
             domain.arrive(saved.guest, paused=True)
             domain.arrived = domain.armed = False

@@ -230,14 +230,9 @@ async def small_pool(debian_root: Path | None) -> AsyncIterator[tuple[LibvirtDri
         directory = process.root / "small"
         directory.mkdir()
         mount = ["mount", "-t", "tmpfs", "-o", "size=16m", "novacron-test", str(directory)]
-        await asyncio.to_thread(subprocess.run, mount, check=True)
-        try:
-            settings = libvirt_settings(process, shared_dir=directory)
-            async with libvirt_driver(settings) as driver:
-                yield driver, process.pool_dir
-                await remove_all(driver)
-        finally:
-            await asyncio.to_thread(subprocess.run, ["umount", "--lazy", directory], check=False)
+        await asyncio.to_thread(subprocess.run, [*process.inside, *mount], check=True)
+        async with libvirt_driver(libvirt_settings(process, shared_dir=directory)) as driver:
+            yield driver, process.pool_dir
 
 
 @pytest.mark.long
