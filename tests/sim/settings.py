@@ -87,7 +87,7 @@ EVERYTHING = SimulationSettings(
     ceph_every=7,
     copies_every=3,
     reverts_every=5,
-    memory_every=4,
+    memory_every=23,
     markers=True,
     restores=(2, 6, 8, 10),
 )

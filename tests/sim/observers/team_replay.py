@@ -123,7 +123,11 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
         states = [(record.spec.disks, record.disks)]
         if record.disks_before is not None:
             states.append((record.disks_before.disks, record.disks_before.state))
-        sizes = (sum(d.size_gib for d in disks if d.volume is None) for disks, _ in states)
+        sizes = (
+            sum(d.size_gib for d in disks if d.volume is None)
+            + sum(math.ceil(s.memory.size_mib / 1024) for s in state.snapshots if s.memory)
+            for disks, state in states
+        )
         yield "disk_gib", max(sizes)
         kept = ([each for each in state.snapshots if not each.temporary] for _, state in states)
         yield "snapshots", max(map(len, kept))
