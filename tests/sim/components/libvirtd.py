@@ -333,6 +333,8 @@ class Libvirtd:
 
     def _see_resumes(self) -> None:
         for domain in self._state.domains.values():
+            if not domain.is_active():
+                domain.loaded_from = None
             saved = domain.loaded_from
             if isinstance(saved, SavedGuest) and domain.power is ObservedPower.RUNNING:
                 domain.loaded_from = None

@@ -12,6 +12,7 @@ from typing import Any, NamedTuple
 
 from msgspec import Struct
 
+from shared.derived.snapshot_memory import memory_gib
 from shared.model import AttemptState, Node, NodeState, Record, Vm
 from shared.records.cluster import Cluster
 from shared.records.ledger import DAY_S, Gap, Holding, start_of
@@ -291,9 +292,15 @@ def _had(record: Vm | Volume) -> Had | None:
         vcpus=spec.vcpus,
         memory_mib=spec.memory_mib,
         devices=_sums([(each.name, each.amount) for each in spec.devices]),
-        snapshot_gib=_pairs(record.status.kept_gib) if shows_snapshots else (),
+        snapshot_gib=_snapshot_gib(record) if shows_snapshots else (),
         addresses=len([port for port in record.ports if port.address and not port.ovn]),
     )
+
+
+def _snapshot_gib(vm: Vm) -> Pairs:
+    memory = memory_gib(vm.disks)
+    pools = {*vm.status.kept_gib, *memory}
+    return _pairs({pool: vm.status.kept_gib.get(pool, 0) + memory.get(pool, 0) for pool in pools})
 
 
 def _pairs(mapping: Mapping[str, Any]) -> Pairs:

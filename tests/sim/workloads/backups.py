@@ -106,8 +106,8 @@ class Backups:
                 self._cluster.observe(WrongBackup(vault.wrong.pop()))
             for node in self._cluster.nodes.values():
                 for _, domain in sorted(node.state.domains.items()):
-                    files = domain.disks.values() if domain.executes and domain.vm_id else ()
-                    for file in files:
+                    writes = domain.executes and domain.vm_id and domain.loaded_from is None
+                    for file in domain.disks.values() if writes else ():
                         self._content += 1
                         block = self._rng.randrange(BLOCKS)
                         node.state.storage.write(file, block, self._content)

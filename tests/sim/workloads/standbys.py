@@ -73,7 +73,7 @@ class CopyWitness:
             (node, domain.vm_id, [file for _, file in sorted(domain.disks.items())])
             for node in self._cluster.nodes.values()
             for _, domain in sorted(node.state.domains.items())
-            if domain.executes and domain.vm_id
+            if domain.executes and domain.vm_id and domain.loaded_from is None
         ]
 
     def moment(self, node_name: str, files: list[PoolFile]) -> Moment:
