@@ -62,7 +62,7 @@ def test_guest_is_saved_with_its_memory(open_page: Open) -> None:
         dialog = page.get_by_role("dialog")
         dialog.get_by_label("Name").fill("then")
         dialog.get_by_label("Include memory").check()
-        assert barriers(page) == []
+        assert barriers(page) == {}
         dialog.get_by_role("button", name="Create").click()
         wait_until(is_saved, "the memory to be saved", limit_s=60)
         page.get_by_role("button", name="Revert to then").click()
