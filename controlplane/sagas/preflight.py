@@ -10,7 +10,6 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from controlplane.scheduler.moves import copied_disks, runs_under
-from shared.derived.snapshot_memory import with_existing_files
 from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError
@@ -63,7 +62,7 @@ async def arrival_blockers(
         vm_id=vm.id,
         domain_uuid=vm.domain_uuid,
         spec=vm.spec,
-        disks=with_existing_files(vm.disks),
+        disks=vm.disks,
         copied=copied,
         machine=guest.machine,
         cpu_xml=guest.cpu_xml,

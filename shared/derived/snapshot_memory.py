@@ -58,11 +58,6 @@ def memory_to_write(state: DiskState) -> SnapshotMemory | None:
     return memory if memory and not memory.stored_mib and memory.change == state.change else None
 
 
-def with_existing_files(state: DiskState) -> DiskState:
-    """Return the state without the overlays that appear only once a guest's memory is written."""
-    return replace(state, files=state.snapshots[-1].files) if memory_to_write(state) else state
-
-
 def with_memories(
     state: DiskState, change: Callable[[SnapshotMemory], SnapshotMemory | None]
 ) -> DiskState:

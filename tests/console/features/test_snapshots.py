@@ -37,34 +37,20 @@ def test_running_vm_is_reverted_and_restarted(site: SimulatedSite, open_page: Op
     dialog.get_by_role("button", name="Power off and revert").click()
     expect(dialog).to_be_hidden()
     wait_until(has_succeeded, "the revert to succeed", limit_s=60)
-        page = open_page(site, "/vms/db?tab=snapshots", ignore_https_errors=True)
-        page.get_by_role("button", name="Revert to then").click()
-        dialog = page.get_by_role("dialog")
-        expect(dialog).to_contain_text("The VM is powered off, reverted and started again.")
-        assert barriers(page) == []
-        dialog.get_by_role("button", name="Power off and revert").click()
-        expect(dialog).to_be_hidden()
-        wait_until(has_succeeded, "the revert to succeed", limit_s=60)
-        page.close()
 
 
-def test_guest_is_saved_with_its_memory(open_page: Open) -> None:
-    with simulated_site() as site, site.client() as client:
-        body = {"name": "db", "spec": SPEC}
-        done = client.post("/vms", json=body, headers={"Prefer": "wait=30"}, timeout=40)
-        assert done.json()["state"] == "succeeded"
-
-        def is_saved() -> bool:
+def test_guest_is_saved_with_its_memory(site: SimulatedSite, open_page: Open) -> None:
+    def is_saved() -> bool:
+        with site.client() as client:
             return any(s["memory_mib"] for s in client.get("/vms/db/snapshots").json()["items"])
 
-        page = open_page(site, "/vms/db?tab=snapshots", ignore_https_errors=True)
-        page.get_by_role("button", name="Take snapshot").first.click()
-        dialog = page.get_by_role("dialog")
-        dialog.get_by_label("Name").fill("then")
-        dialog.get_by_label("Include memory").check()
-        assert barriers(page) == {}
-        dialog.get_by_role("button", name="Create").click()
-        wait_until(is_saved, "the memory to be saved", limit_s=60)
-        page.get_by_role("button", name="Revert to then").click()
-        expect(dialog.get_by_label("Resume from the saved memory")).to_be_checked()
-        page.close()
+    page = open_page(site, "/vms/db?tab=snapshots", ignore_https_errors=True)
+    page.get_by_role("button", name="Take snapshot").first.click()
+    dialog = page.get_by_role("dialog")
+    dialog.get_by_label("Name").fill("running")
+    dialog.get_by_label("Include memory").check()
+    assert barriers(page) == {}
+    dialog.get_by_role("button", name="Create").click()
+    wait_until(is_saved, "the memory to be saved", limit_s=60)
+    page.get_by_role("button", name="Revert to running").click()
+    expect(dialog.get_by_label("Resume from the saved memory")).to_be_checked()
