@@ -48,12 +48,14 @@ from agent.standby.captures import Captures
 from agent.standby.orders import StandbyOrders
 from agent.standby.salvage import Salvages
 from agent.standby.series import SeriesStore
+from agent.storage.directory_merges import HelperMerges
 from agent.storage.disk_changes import DiskChanges
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_moves import DiskMoves
 from agent.storage.disks import Disks
 from agent.storage.image_cache import ImageCopies
 from agent.storage.image_fetch import ImagePorts
+from agent.storage.pivots import Pivots
 from agent.storage.revert_checks import answer_revert_query
 from agent.storage.stopped_merges import StoppedMerges
 from agent.vm.reconciler import VmReconciler
@@ -160,8 +162,11 @@ def build_vm_management(
     following = DiskFollowing(
         ports.hypervisor, ports.disks, ports.restores, ports.exports, fence, queue.add
     )
+    precedence = Precedence(queue)
+    pivots = Pivots(ports.hypervisor, ports.disks, ports.restores, fence, precedence)
+    helpers = HelperMerges(ports.hypervisor, ports.disks, ports.restores, pivots, precedence, queue)
     changes = DiskChanges(
-        ports.hypervisor, ports.disks, copies, fence, following, Precedence(queue), markers
+        ports.hypervisor, ports.disks, copies, fence, following, precedence, markers, helpers
     )
     fetcher = FileFetcher(ports.disks, ports.relays, markers)
     files = FileFetches(ports.hypervisor, ports.disks, copies, fetcher, queue.add, report_progress)

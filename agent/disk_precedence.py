@@ -137,7 +137,7 @@ def obstacle(desired: Desired | None, order: CaptureDisks | None = None) -> str:
         return "the VM is not on this node, or is leaving it"
     if desired.migration is not None:
         return "the VM is migrating"
-    if desired.disks_change or desired.disks.lazy or desired.disks.move is not None:
+    if desired.disks_change or desired.disks.lazy or desired.disks.move or desired.disks.pivot:
         return "its disks are being changed"
     if order is None:
         return ""

@@ -29,7 +29,7 @@ from agent.state_dir import writing_state
 from shared.derived.vm_properties import disk_of_file
 from shared.errors import StaleRevision, StaleTerm
 from shared.model import Term
-from shared.parts.disk_moves import DiskMove, MovedFile
+from shared.parts.disk_moves import DiskMove, DiskPivot, MovedFile
 from shared.parts.machines import MachineIdentity
 from shared.runtime.codec import pack, unpack
 from shared.runtime.executor import Offload
@@ -99,6 +99,17 @@ class TpmFacts(Struct, frozen=True, kw_only=True):
         return tuple(digest for digest, known_in in states if known_in == epoch)
 
 
+class PivotFacts(Struct, frozen=True, kw_only=True):
+    """A pivot that was begun here or has to be concluded (``agent/storage/pivots.py``).
+
+    ``is_made`` is None until that is known. ``is_clean``: the file that is not needed is deleted.
+    """
+
+    pivot: DiskPivot
+    is_made: bool | None = None
+    is_clean: bool = False
+
+
 class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     """The durable facts about one VM. The field names are part of the log's format."""
 
@@ -125,6 +136,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     begun_moves: tuple[DiskMove, ...] = ()
     # Each disk's last completed move, with the files of its earlier moves.
     made_moves: tuple[DiskMove, ...] = ()
+    pivot: PivotFacts | None = None
     # The generation under which the VM was moved here while it was stopped.
     rests: int = 0
     # The deadline, on the monotonic clock, of a requested reboot that may still be in progress.
@@ -283,6 +295,29 @@ class Fence:
             return _with_made_move(replace(facts, complete_files=(*others, name)), name)
 
         await self._change(vm_id, completed)
+
+    async def record_pivot(self, vm_id: str, known: PivotFacts) -> None:
+        """Persist a VM's last pivot. One that has replaced a file counts as a move in its pool."""
+
+        def recorded(facts: VmFacts) -> VmFacts:
+            pivot, facts = known.pivot, replace(facts, pivot=known)
+            if pivot.is_overlay or not (known.is_made and known.is_clean):
+                return facts
+            own = disk_of_file(pivot.new)
+            moves = (m for m in facts.made_moves if disk_of_file(m.files[-1].copy) == own)
+            move = DiskMove(
+                operation=pivot.new,
+                disk=pivot.disk,
+                source=pivot.pool,
+                pool=pivot.pool,
+                files=(MovedFile(original=pivot.old, copy=pivot.new),),
+                change=pivot.change,
+                shared=any(earlier.shared for earlier in moves),
+            )
+            begun = replace(facts, begun_moves=(*facts.begun_moves, move))
+            return _with_made_move(begun, pivot.new)
+
+        await self._change(vm_id, recorded)
 
     async def begin_move(self, vm_id: str, move: DiskMove) -> None:
         """Persist the move of a disk, before the first of its copies is made."""

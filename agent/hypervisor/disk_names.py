@@ -18,3 +18,8 @@ def disk_target(index: int) -> str:
 def ceph_directory(pool: str) -> str:
     """Return what stands for the directory in the path of a Ceph pool's volume."""
     return f"ceph:{pool}"
+
+
+def merge_guard(domain_name: str) -> str:
+    """Return the name of the file that a domain's merge helper locks in a shared pool."""
+    return f"novacron-merge-{domain_name}.guard"

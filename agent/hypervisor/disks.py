@@ -120,8 +120,35 @@ class GuestDisks(Protocol):
         """Start a commit of one file into its backing file; the disk is ``busy`` until it ends.
 
         ``attached`` lacks the upper file only once the lower one is flushed. The header changes
-        before that, so a QEMU that dies may leave a disk that needs ``relink``.
+        before that, so a QEMU that dies may leave a disk that needs ``relink``. Only for Ceph: in
+        a directory, AppArmor and disk leases refuse it, or make the guest crash.
         """
+        ...
+
+    async def top_bytes(self, name: str, generation: int, target: str) -> int:
+        """Return the size of the file to which a guest writes."""
+        ...
+
+    async def commit_live(
+        self, name: str, generation: int, pool: str, merge: Merge, on_progress: OnProgress
+    ) -> None:
+        """Have a helper commit a running guest's backing file in a directory pool; return once the
+        lower file is flushed. No header changes, and the guest's top file gets both files' marks.
+
+        Fails while the domain has a helper on another node. Unless the call returns, also if it is
+        cancelled, the helper may live until ``end_live_merge``.
+        """
+        ...
+
+    async def set_backing_live(self, name: str, pool: str, overlay: str, backing: str) -> None:
+        """Have such a helper change the header of a running guest's backing file ``overlay``.
+
+        The guest keeps its chain until ``switch_to_copy``.
+        """
+        ...
+
+    async def end_live_merge(self, name: str) -> None:
+        """End a domain's helper for these two calls; return only if it has none any more."""
         ...
 
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:

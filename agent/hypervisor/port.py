@@ -65,7 +65,8 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     or preparing it for an incoming migration, so ``power`` is no result yet. ``start_error``: why
     it is CRASHED, if libvirt has given up its start. ``io_error``: a failed disk request paused it.
     ``powered_off``: it is SHUT_OFF, this driver saw its guest power off, and saw no press of its
-    power button since it booted.
+    power button since it booted. ``has_helper``: it does not run, but the helper of a merge during
+    its last run may still write to its backing files.
     """
 
     name: str
@@ -80,6 +81,7 @@ class DomainInfo(Struct, frozen=True, kw_only=True):
     migrated: bool = False
     starting: bool = False
     io_error: bool = False
+    has_helper: bool = False
     start_error: HypervisorError | None = None
     size: tuple[int, int] | None = None
     virtualization: str = ""

@@ -16,7 +16,8 @@ from agent.libvirt.connection import REBOOTED, LibvirtLink
 from agent.libvirt.domains import lifecycle as libvirt_domains
 from agent.libvirt.domains import reboot_ends
 from agent.libvirt.domains.slow_starts import SlowStarts
-from agent.libvirt.storage.disk_domains import is_internal
+from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX, is_internal
+from shared.derived.states import RUNNING_POWERS
 from shared.model import ObservedPower
 
 
@@ -37,7 +38,7 @@ class DomainStates:
         judged = [await self._ends.judge(*pair) for pair in await self._link.read(read)]
         known = [self._with_history(info) for info in judged]
         self._last_seen = {info.name: info for info in known}
-        return tuple(_unknown_as_stopped(info) for info in known)
+        return await self._with_helpers(known)
 
     async def read(self, name: str) -> DomainInfo | None:
         def read(connection: libvirt.virConnect) -> tuple[DomainInfo, str] | None:
@@ -52,7 +53,20 @@ class DomainStates:
             self._last_seen.pop(name, None)
             return None
         self._last_seen[name] = self._with_history(await self._ends.judge(*found))
-        return _unknown_as_stopped(self._last_seen[name])
+        return (await self._with_helpers([self._last_seen[name]]))[0]
+
+    async def _with_helpers(self, domains: list[DomainInfo]) -> tuple[DomainInfo, ...]:
+        """Return the states to report, with the stopped domains marked whose helper lives."""
+        ended = [info.name for info in domains if info.vm_id and info.power not in RUNNING_POWERS]
+
+        def find(connection: libvirt.virConnect) -> set[str]:
+            helpers = {name: LIVE_HELPER_PREFIX + name for name in ended}
+            return {n for n in ended if libvirt_domains.find_domain(connection, helpers[n])}
+
+        helped = await self._link.read(find) if ended else set()
+        return tuple(
+            replace(_unknown_as_stopped(info), has_helper=info.name in helped) for info in domains
+        )
 
     def forget(self, name: str) -> None:
         """Drop the cached state of a domain whose definition was replaced."""

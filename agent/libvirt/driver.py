@@ -430,6 +430,7 @@ class LibvirtDriver:
 
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
         self._figures.forget(name)
+        await self.disks.end_live_merge(name)
         ceph = {name: pool.client.source for name, pool in self._pools.ceph.items()}
         await check_responding(self._link, self._pools, name)
         try:

@@ -206,6 +206,7 @@ class Migrations:
 
         A failing merge delays the migration for MERGE_RETRY_LIMIT_S; then the files stay separate.
         """
+        await self._changes.helper_merges.give_way(desired)
         try:
             if not begins:
                 return not await self._changes.is_merging(desired)

@@ -72,7 +72,7 @@ class SimulatedDisks:
                 AttachedDisk(
                     target=target,
                     size_bytes=storage.pool(file.pool)[file.name] * GIB,
-                    files=storage.chain(file),
+                    files=self._open_chain(domain, file),
                     busy=target in domain.copies or domain.is_captured,
                 )
                 for target, file in sorted(domain.disks.items())
@@ -172,6 +172,73 @@ class SimulatedDisks:
             self._fabric.merged[file.pool, merge.upper] = None
 
         await self._change("merge_files", name, generation, begin)
+
+    async def top_bytes(self, name: str, generation: int, target: str) -> int:
+        def read() -> int:
+            file = self._running(name, generation).disks[target]
+            return len(self._storage.content(file.pool, file.name).blocks) * MIB
+
+        return await self._call("top_bytes", name, read)
+
+    async def commit_live(
+        self, name: str, generation: int, pool: str, merge: Merge, on_progress: OnProgress
+    ) -> None:
+        storage, lower, upper = self._storage, merge.lower, merge.upper
+
+        def begin() -> None:
+            domain = self._running(name, generation)
+            file = domain.disks.get(merge.target)
+            if not file or (lower, upper) not in pairwise(self._open_chain(domain, file)[:-1]):
+                raise HypervisorError(f"{upper!r} is no backing file of disk {merge.target}")
+            self._start_helper(name, pool, lower, upper)
+            storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))
+            blocks = sorted(storage.content(pool, upper).blocks.items())
+            storage.content(pool, lower).blocks |= dict(blocks[1::2])
+
+        def end() -> None:
+            self._finish_helper(name)
+            storage.commit(pool, upper, lower)
+            self._fabric.merged[pool, upper] = None
+
+        await self._call("begin_live_merge", name, begin)
+        on_progress(GIB // 2, GIB)
+        await asyncio.sleep(self._fabric.times.commit_s)
+        await self._call("complete_live_merge", name, end)
+        on_progress(GIB, GIB)
+
+    async def set_backing_live(self, name: str, pool: str, overlay: str, backing: str) -> None:
+        def change() -> None:
+            self._finish_helper(name)
+            if (domain := self._domains.get(name)) is not None and domain.is_active():
+                domain.opened.setdefault(overlay, self._storage.over[pool, overlay])
+            self._storage.over[pool, overlay] = backing
+
+        start = partial(self._start_helper, name, pool, overlay, backing)
+        await self._call("begin_header_change", name, start)
+        await self._call("change_header", name, change)
+
+    async def end_live_merge(self, name: str) -> None:
+        await self._call("end_live_merge", name, lambda: self._storage.helpers.pop(name, None))
+
+    def _start_helper(self, name: str, pool: str, *volumes: str) -> None:
+        here = self._storage
+        if missing := [volume for volume in volumes if volume not in here.pool(pool)]:
+            raise DiskMissing(f"pool {pool!r} has no volume {missing[0]!r}")
+        others = (node.storage for node in self._fabric.nodes.values() if node.storage is not here)
+        if any(o.helpers.get(name) == pool and o.pool(pool) is here.pool(pool) for o in others):
+            raise DiskLocked(f"a helper of {name!r} on another node has locked its guard file")
+        here.helpers[name] = pool
+
+    def _finish_helper(self, name: str) -> None:
+        if self._storage.helpers.pop(name, None) is None:
+            raise HypervisorError(f"the helper of domain {name!r} has ended")
+
+    def _open_chain(self, domain: SimulatedDomain, file: PoolFile) -> tuple[str, ...]:
+        """Return the backing chain that a guest's QEMU has open."""
+        names, over = [file.name], self._storage.over
+        while below := domain.opened.get(names[0]) or over.get((file.pool, names[0])):
+            names.insert(0, below)
+        return tuple(names)
 
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
         storage, pool, lower, upper = self._storage, disk.pool, merge.lower, merge.upper
@@ -282,6 +349,10 @@ class SimulatedDisks:
             storage.content(file.pool, file.name).blocks = blocks
             storage.copy_checkpoints(original, file)
             storage.partial.pop((file.pool, file.name), None)
+            if is_shallow and file.pool == original.pool:
+                self._fabric.merged[original.pool, original.name] = None
+            for overlay in self._open_chain(domain, original):
+                domain.opened.pop(overlay, None)
             domain.disks[target] = file
             del domain.copies[target]
 

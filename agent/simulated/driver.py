@@ -140,9 +140,14 @@ class SimulatedDriver:
     async def domain(self, name: str) -> DomainInfo | None:
         def find() -> DomainInfo | None:
             found = self._state.domains.get(name)
-            return None if found is None else found.info()
+            return None if found is None else self._info(found)
 
         return await self._call("domain", name, find)
+
+    def _info(self, domain: SimulatedDomain) -> DomainInfo:
+        if domain.is_active() or domain.name not in self._state.storage.helpers:
+            return domain.info()
+        return msgspec.structs.replace(domain.info(), has_helper=True)
 
     def take_migrated(self, name: str) -> bool:
         return self._state.migrated_away.pop(name, False)
@@ -359,6 +364,7 @@ class SimulatedDriver:
             if not domain.is_active() or domain.migration is not None:
                 raise HypervisorError(f"domain {name!r} cannot migrate now")
             domain.check_not_captured()
+            state.storage.helpers.pop(name, None)
             state.figures.pop(name, None)
             relay = state.fabric.relay(outgoing.uri, state.address)
             return SimulatedMigration(state.fabric, state, domain, relay, outgoing)
@@ -459,4 +465,4 @@ class SimulatedDriver:
         return msgspec.structs.replace(facts, pools=pools, ovn=self._state.ovn_facts())
 
     def _domains(self) -> tuple[DomainInfo, ...]:
-        return tuple(domain.info() for _, domain in sorted(self._state.domains.items()))
+        return tuple(self._info(domain) for _, domain in sorted(self._state.domains.items()))

@@ -39,6 +39,8 @@ class MigrationTimes(Struct, frozen=True, kw_only=True):
     fetch_s: float = 1.0
     # For the capture of a VM's disks, and for each merge of its standby's copies.
     capture_s: float = 0.5
+    # For a helper's commit under a running guest.
+    commit_s: float = 0.5
     # libvirt's keepalive between the two nodes: 5 s, six times.
     stall_timeout_s: float = 30.0
 
@@ -133,7 +135,7 @@ class SimulatedRelay:
 class SimulatedFabric:
     """All nodes by address. ``linked`` returns whether two of them can reach each other.
 
-    ``merged`` are the volumes, by pool and name, that were fully merged into their backing files.
+    ``merged`` are the volumes, by pool and name, that were merged into other files of their pool.
     ``vaults`` is None where there are none. ``open_disks`` are those that QEMUs offer for backups,
     by socket. ``exports`` are the vaults and tokens behind the sockets at which QEMUs read disks.
     """

@@ -129,6 +129,7 @@ class SimulatedDomain:
         self.io_error = False
         # Copies of running disks, with the time at which they are complete.
         self.copies: dict[str, tuple[PoolFile, float]] = {}
+        self.opened: dict[str, str] = {}  # QEMU's backing files, where a header has changed since
         # Until when QEMU writes its disks into files for a standby.
         self.captured_until: float | None = None
         self.nics: tuple[DefinedNic, ...] = ()
@@ -260,6 +261,7 @@ class SimulatedDomain:
         """
         self._halt()
         self.copies.clear()
+        self.opened.clear()
         self.captured_until = None
         self.off_while_armed = self.armed and power is ObservedPower.SHUT_OFF
         self.powered_off = power is ObservedPower.SHUT_OFF and not self.was_asked

@@ -23,6 +23,7 @@ def define(state: SimulatedNodeState, definition: DomainDefinition) -> None:
     check_parts(state, definition)
     state.end_backup(definition.name)
     if not state.run_of(definition.name):
+        state.storage.helpers.pop(definition.name, None)
         state.end_capture(definition.name)
     existing = state.domains.get(definition.name)
     if existing is not None:
@@ -92,6 +93,7 @@ def start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
 
 def undefine(state: SimulatedNodeState, name: str, generation: int) -> None:
     domain = state.domains.get(name)
+    state.storage.helpers.pop(name, None)
     if domain is None:
         return
     check_generation(domain, generation)

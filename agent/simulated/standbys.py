@@ -76,6 +76,7 @@ class SimulatedStandbys:
         def end() -> None:
             for name in list(self._state.captures):
                 self._state.end_capture(name)
+            self._state.storage.helpers.clear()
 
         await self._call("end_leftover_captures", "", end)
 

@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from agent.simulated.guest import ConsoleLog
+from shared.derived.disk_merges import possible_tops
 from shared.derived.vm_properties import files_of_disk, written_files
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
 from shared.messages.queries import DestinationQuestion
@@ -70,7 +71,8 @@ class SimulatedStorage:
     ``blank`` those that no guest has written to. ``contents`` has what guests have written.
     ``lazy`` are the volumes that read from a vault what they lack, with their relays' sockets.
     ``unflushed`` are the copies that a loss of power leaves partial. In ``ceph_pools``, an
-    image's copy is a volume: its base image.
+    image's copy is a volume: its base image. ``helpers`` has the pool in which each domain's helper
+    merges without locks.
     """
 
     def __init__(
@@ -92,6 +94,7 @@ class SimulatedStorage:
         self.unflushed: dict[VolumeKey, None] = {}
         self.blank: dict[VolumeKey, None] = {}
         self.lazy: dict[VolumeKey, str] = {}
+        self.helpers: dict[str, str] = {}
         self.overcommitted: set[str] = set()
         self._flushed: dict[str, None] = {}
 
@@ -186,6 +189,7 @@ class SimulatedStorage:
     def lose_power(self) -> None:
         """Lose the data that was not flushed to disk."""
         self.making.clear()
+        self.helpers.clear()
         self.partial |= self.unflushed
         self.unflushed.clear()
         for image, content in self.copies.items():
@@ -206,7 +210,7 @@ class SimulatedStorage:
                 blockers.append(
                     FieldError("", "missing_pool", f"no storage pool {disk.pool!r} here")
                 )
-            elif not copied and volume not in pool:
+            elif not copied and pool.keys().isdisjoint(possible_tops(question.disks, volume)):
                 blockers.append(FieldError("", "disk_not_shared", f"no volume {volume!r} here"))
             elif copied and files_of_disk(pool, question.vm_id, disk, volume):
                 blockers.append(

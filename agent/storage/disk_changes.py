@@ -34,6 +34,7 @@ from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.unrecorded_files import used_volumes
 from agent.pools.markers import PoolMarkers
+from agent.storage.directory_merges import HelperMerges
 from agent.storage.disk_following import DiskFollowing
 from agent.storage.disk_obstacles import merged_by_others, with_remedy
 from agent.storage.disk_steps import DiskSteps
@@ -41,7 +42,7 @@ from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
 from agent.storage.interrupted_merges import ChainRepairs
 from agent.storage.live_merges import LiveMerges
-from shared.derived.disk_merges import held_files
+from shared.derived.disk_merges import has_mergeable_files, held_files
 from shared.derived.problems import problem, problem_of
 from shared.derived.snapshot_memory import is_memory_file, memory_to_write
 from shared.errors import (
@@ -90,6 +91,7 @@ class DiskChanges:
         following: DiskFollowing,
         precedence: Precedence,
         markers: PoolMarkers,
+        helper_merges: HelperMerges,
     ) -> None:
         self._hypervisor = hypervisor
         self._disks = self.port = guest_disks
@@ -98,7 +100,9 @@ class DiskChanges:
         self.following = following
         self.markers = markers
         self.precedence = precedence
-        self.live_merges = LiveMerges(guest_disks, precedence)
+        self.live_merges = LiveMerges(guest_disks, hypervisor.pools, precedence)
+        self.helper_merges = helper_merges
+        self.pivots = helper_merges.pivots
         self.chains = ChainRepairs(guest_disks, precedence)
         self.drift = DriftTracker(hypervisor, guest_disks, fence)
         self._steps = DiskSteps(
@@ -125,6 +129,7 @@ class DiskChanges:
         self._steps.forget_memory(vm_id)
         self.drift.forget(vm_id)
         self.live_merges.forget(vm_id)
+        self.helper_merges.forget(vm_id)
         self.precedence.on_vm_gone(vm_id)
 
     async def check_release(self, desired: Desired, *, runs: bool) -> None:
@@ -132,12 +137,20 @@ class DiskChanges:
 
         Raises HypervisorError if a domain defined from the record would use outdated data.
         """
+        self.pivots.check_concluded(desired)
+        if has_mergeable_files(desired.disks):
+            await self.helper_merges.end(desired)
         if not runs:
             await self.chains.repair(desired)
             await self.check_start(desired)
             await self.drift.check_newest(desired)
             return
         await self.drift.check_running(desired)
+
+    async def compare(self, desired: Desired) -> None:
+        """Look for drift, unless the new file of a pivot would be taken for another tool's work."""
+        if not self.pivots.is_open(desired):
+            await self.drift.compare(desired)
 
     async def before_resume(self, desired: Desired) -> None:
         """Before a paused guest resumes, abort unsafe block jobs and record finished pivots."""
@@ -256,7 +269,9 @@ class DiskChanges:
         attached = await self._disks.attached(desired.domain_name, desired.generation)
         if await self.delete_merged(desired, attached) or desired.disks.move is not None:
             return True  # the record must be updated first; files that move must stay as they are
-        return await self.live_merges.advance(desired, attached)
+        if not await self.live_merges.advance(desired, attached):
+            return False
+        return await self.helper_merges.advance(desired, attached)
 
     async def delete_merged(self, desired: Desired, chains: tuple[AttachedDisk, ...]) -> bool:
         """Delete the recorded files that a merge has removed from ``chains``, and report them.
@@ -268,6 +283,7 @@ class DiskChanges:
         if merged:
             if retained := await self._delete(desired, merged):
                 raise HypervisorError(f"an unneeded file cannot be deleted: {retained[0]}")
+            await self.helper_merges.remove_guards(desired)
             outcome = replace(outcome, retained_gib=await self._retained_gib(desired))
         self._outcomes[desired.vm_id] = outcome
         return bool(merged)

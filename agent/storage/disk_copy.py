@@ -62,8 +62,12 @@ async def watch_merge_space(restores: DiskRestores, pool: str) -> None:
     """Raise HypervisorError before a merge fills its pool."""
     while True:
         await asyncio.sleep(MERGE_SPACE_PERIOD_S)
-        if (free_bytes := await restores.free_bytes(pool)) < MERGE_FREE_BYTES:
-            raise HypervisorError(
-                f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, too little for a merge: free "
-                "some space there"
-            )
+        await check_merge_space(restores, pool)
+
+
+async def check_merge_space(restores: DiskRestores, pool: str) -> None:
+    if (free_bytes := await restores.free_bytes(pool)) < MERGE_FREE_BYTES:
+        raise HypervisorError(
+            f"pool {pool!r} has {free_bytes / GIB:.1f} GiB free, too little for a merge: free "
+            "some space there"
+        )

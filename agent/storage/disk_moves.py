@@ -38,7 +38,12 @@ from shared.derived.problems import problem, problem_of
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import change_of_file, disk_of_file
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable
-from shared.messages.disk_move_queries import AskFileSizes, MoveQuestion, MoveState
+from shared.messages.disk_move_queries import (
+    AskFileSizes,
+    AskMergeProgress,
+    MoveQuestion,
+    MoveState,
+)
 from shared.messages.protocol import Desired
 from shared.messages.queries import Query
 from shared.parts.attachments import PoolFile
@@ -86,6 +91,8 @@ class DiskMoves:
     async def answer(self, query: Query) -> bytes:
         """Answer a query of the kind ``DISK_MOVE``. Raises HypervisorError."""
         question: MoveQuestion = unpack(query.payload, cast(Any, MoveQuestion))
+        if isinstance(question, AskMergeProgress):
+            return pack(self._changes.helper_merges.progress(query.vm_id))
         if isinstance(question, AskFileSizes):
             pools = await read_near(self._disks, question.files)
             return pack(sum(pools[f.pool].allocated_bytes.get(f.name, 0) for f in question.files))

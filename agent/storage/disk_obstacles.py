@@ -14,10 +14,6 @@ from shared.errors import HypervisorError
 from shared.messages.protocol import Desired
 from shared.text.units import GIB
 
-# QEMU's word when AppArmor keeps it from writing to a lower file.
-_DENIED = "Permission denied"
-# virtlockd's word for a lease that is held already.
-_LEASED = "Lockspace resource"
 # libvirt has no error code for these.
 _NO_SPACE = ("No space left on device", "Disk quota exceeded")
 
@@ -40,13 +36,6 @@ def not_merged(
         f"{allocated / GIB:.1f} GiB"
     )
     remedy = "Stop the VM: its node merges them while it is stopped"
-    if is_denied(error):
-        return f"{text}: with AppArmor, libvirt before 12.1 does not allow it. {remedy} ({error})"
-    if is_leased(error):
-        return (
-            f"{text}: with disk leases, libvirt merges into a file only once while the guest "
-            f"runs. {remedy}"
-        )
     return f"{text}: {error}. {remedy}" if needs_stop(error) else f"{text}: {error}"
 
 
@@ -65,17 +54,7 @@ def with_remedy(error: HypervisorError) -> HypervisorError:
 
 def needs_stop(error: HypervisorError) -> bool:
     """Return whether a merge will fail in the same way until the guest stops."""
-    return is_denied(error) or is_leased(error) or TOO_SMALL in str(error)
-
-
-def is_denied(error: HypervisorError) -> bool:
-    """Return whether a merge has failed because QEMU may not write to the lower file."""
-    return _DENIED in str(error)
-
-
-def is_leased(error: HypervisorError) -> bool:
-    """Return whether a merge has failed because an earlier one retains the lower file's lease."""
-    return _LEASED in str(error)
+    return TOO_SMALL in str(error)
 
 
 def check_jobs(attached: tuple[AttachedDisk, ...]) -> None:

@@ -83,7 +83,7 @@ class Disks:
             async with self._tasks:
                 await self._copies.run()
         finally:
-            await self._merges.close()
+            await asyncio.gather(self._merges.close(), self.changes.helper_merges.close())
 
     async def make(self, desired: Desired) -> bool:
         """Create a VM's missing disks; returns False if that takes long, and wakes the VM later.
@@ -93,6 +93,7 @@ class Disks:
         await self.changes.markers.check_start(desired)
         if desired.adopted:
             return True  # its own definition names them
+        self.changes.pivots.check_concluded(desired)
         await self.moves.before_start(desired)
         if not await self._merges.before_start(desired) or self.changes.is_refused(desired):
             return False
@@ -123,6 +124,10 @@ class Disks:
         if desired.adopted or power is ObservedPower.UNKNOWN:
             return True
         runs, move = power in RUNNING_POWERS, desired.disks.move
+        if self.changes.pivots.is_open(desired):
+            return False
+        if runs:
+            await self.changes.helper_merges.give_way(desired)
         is_clean = await self.moves.clean_up(desired)
         if not runs and (move is not None or self.changes.is_pending(desired)):
             await self.changes.chains.repair(desired)
@@ -154,6 +159,7 @@ class Disks:
 
     async def before_resume(self, desired: Desired) -> None:
         """Do what has to precede the next writes of a paused guest."""
+        self.changes.pivots.check_concluded(desired)
         await self.moves.before_resume(desired)
         await self.changes.before_resume(desired)
 
@@ -181,6 +187,8 @@ class Disks:
         Raises PoolAtWork while an image is copied into one.
         """
         self.before_leaving(desired)
+        self.changes.pivots.check_concluded(desired)
+        await self.changes.helper_merges.remove_guards(desired)
         await self.changes.following.end(desired)
         await self.moves.delete_abandoned(desired)
         if not desired.adopted and desired.disks.move is None:

@@ -1,14 +1,8 @@
-"""Starts merges (block commits) of a running guest's backing files, one at a time.
+"""Starts merges (block commits) of a running guest's backing volumes in Ceph, one at a time.
 
-Deleted snapshots leave files that can be merged. libvirt refuses a merge in two cases that last
-until the guest's QEMU exits, so these refusals are cached and the merge is not retried:
-
-- The AppArmor profile denies writes to backing files. Each attempt would make libvirt compile the
-  profile again.
-- With disk leases, libvirt retains a file's lease after a merge into that file, and cannot acquire
-  the lease a second time.
-
-``stopped_merges.py`` merges the remaining files once the VM stops. Runs under the VM's lock.
+The guest's own QEMU commits. An RBD image that the disk has outgrown cannot be resized until that
+QEMU exits, so this refusal is cached, and ``stopped_merges.py`` merges the volume once the VM
+stops. ``directory_merges.py`` merges in directory pools. Runs under the VM's lock.
 """
 
 from __future__ import annotations
@@ -18,9 +12,17 @@ import logging
 from msgspec import Struct
 
 from agent.disk_precedence import Precedence
-from agent.hypervisor.disk_plan import AttachedDisk, Merge, merges, others_over
+from agent.hypervisor.disk_plan import (
+    AttachedDisk,
+    Merge,
+    disks_by_target,
+    merges,
+    others_over,
+    wanted_disks,
+)
 from agent.hypervisor.disks import GuestDisks, read_pools
-from agent.storage.disk_obstacles import is_denied, needs_stop, not_merged
+from agent.hypervisor.pools import NodePools
+from agent.storage.disk_obstacles import needs_stop, not_merged
 from shared.derived.problems import problem_of
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.protocol import Desired
@@ -34,16 +36,13 @@ class _Refusals(Struct, kw_only=True):
 
     generation: int
     error: HypervisorError
-    is_denied: bool = False
-    leased_files: set[str] = set()
+    lower_files: set[str] = set()
     fault: Problem | None = None
-
-    def covers(self, merge: Merge) -> bool:
-        return self.is_denied or merge.lower in self.leased_files
 
 
 class LiveMerges:
-    def __init__(self, disks: GuestDisks, precedence: Precedence) -> None:
+    def __init__(self, disks: GuestDisks, pools: NodePools, precedence: Precedence) -> None:
+        self._pools = pools
         self._disks = disks
         self._precedence = precedence
         self._failed: set[str] = set()  # VMs whose last merge failed, and is tried again
@@ -66,7 +65,10 @@ class LiveMerges:
         is_captured = self._precedence.is_used(desired.vm_id)
         if any(disk.busy for disk in attached) and not is_captured:
             return False
-        left, refusals = tuple(merges(desired.disks, attached)), self._refusals_of(desired)
+        wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+        in_ceph = disks_by_target(tuple(d for d in wanted if self._pools.is_ceph(d.pool)), attached)
+        left = tuple(merge for merge in merges(desired.disks, attached) if merge.target in in_ceph)
+        refusals = self._refusals_of(desired)
         if not left:
             if refusals is not None:
                 refusals.fault = None
@@ -74,7 +76,7 @@ class LiveMerges:
         pools = await read_pools(self._disks, desired)
         uppers = {merge.upper for merge in left}
         if refusals is not None:
-            left = tuple(merge for merge in left if not refusals.covers(merge))
+            left = tuple(merge for merge in left if merge.lower not in refusals.lower_files)
             if not left:
                 why = not_merged(uppers, pools, refusals.error)
                 refusals.fault = problem_of(HypervisorError(why))
@@ -104,8 +106,7 @@ class LiveMerges:
         refusals = self._refusals_of(desired) or _Refusals(
             generation=desired.generation, error=HypervisorError(str(error))
         )
-        refusals.is_denied = is_denied(error)
-        refusals.leased_files.add(merge.lower)
+        refusals.lower_files.add(merge.lower)
         self._refusals[desired.vm_id] = refusals
 
     def _refusals_of(self, desired: Desired) -> _Refusals | None:

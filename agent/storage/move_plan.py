@@ -84,8 +84,11 @@ def missed_moves(desired: Desired, made: Iterable[DiskMove]) -> tuple[DiskMove, 
     chains = files_of(desired.vm_id, desired.spec, desired.disks)
     for disk, chain in zip(desired.spec.disks, chains, strict=True):
         move = last.get(disk_of_file(chain.files[-1]))
+        if move is None:
+            continue
+        is_replaced = chain.files[-1] in move.names  # a pivot replaces only the top file
         # With another lowest file, the disk has been elsewhere since.
-        if move is None or chain.files[0] not in (*move.names, *move.names.values()):
+        if not is_replaced and chain.files[0] not in (*move.names, *move.names.values()):
             continue
         if disk.pool != move.pool or not move.names.keys().isdisjoint(chain.files):
             missed.append(replace(move, disk=disk.name))

@@ -315,6 +315,7 @@ class VmReconciler:
         await self._fence.accept_revision(desired.term, desired.vm_id, desired.revision)
         self._sync_firewalls(desired)
         await self._disks.changes.precedence.interrupt_conflicting(desired)
+        desired = await self._settle_merge(desired)
         self._outside.ignore_own(desired)
         if desired.migration is not None or desired.intent is Intent.RELEASE:
             await self.own_reboots.before_leaving(desired.domain_name)
@@ -335,6 +336,14 @@ class VmReconciler:
         except HypervisorError as error:
             await self._reporter.report_refusal(desired, error)
             raise
+
+    async def _settle_merge(self, desired: Desired) -> Desired:
+        """Return the desired state with its pivot's result, which the leader has yet to get."""
+        self._disks.changes.helper_merges.cancel_conflicting(desired)
+        settled = await self._disks.changes.pivots.settle(desired)
+        if self._desired.get(desired.vm_id) is desired:
+            self._desired[desired.vm_id] = settled
+        return settled
 
     def _sync_firewalls(self, desired: Desired) -> None:
         firewalls = self._hypervisor.firewalls
@@ -402,6 +411,8 @@ class VmReconciler:
             domain = await self._hypervisor.domain(desired.domain_name)
             if domain and domain.migrated and (memory := memory_to_write(desired.disks)):
                 domain = await self._disks.changes.memory.recover(domain, memory)
+            if await self._disks.changes.helper_merges.end_with_guest(desired, domain):
+                continue
             ran = self._reporter.powers.get(desired.vm_id) in RUNNING_POWERS
             if await self._outside.has_departed(desired, domain, ran=ran):
                 self._reporter.report_state(desired, domain, Action.SETTLED)
@@ -429,7 +440,7 @@ class VmReconciler:
                     await self._check_taps(desired, repair=True)
                     await self._power_requests.follow(desired, domain)
                     await self._change_disks(desired, domain)
-                    await self._disks.changes.drift.compare(desired)
+                    await self._disks.changes.compare(desired)
                 self._reporter.report_state(desired, domain, action)
                 if action is Action.SETTLED:
                     self._end_operation(desired)

@@ -71,6 +71,7 @@ class VmReporter:
             # be reported as a failed start.
             self._starts.faults.pop(desired.vm_id, None)
             fault = self._changes.live_merges.fault(desired)
+            fault = fault or self._changes.helper_merges.fault(desired)
         else:
             fault = self._starts.faults.get(desired.vm_id)
         generation = desired.generation

@@ -58,7 +58,8 @@ class VmReports:
             # STOPPED would prove that libvirt cannot carry the restart out late.
             rebooted, power = True, _NOT_STARTED[power]
         departed = facts.departed == generation > 0
-        if departed and power not in RUNNING_POWERS:
+        has_helper = domain is not None and domain.has_helper
+        if has_helper or (departed and power not in RUNNING_POWERS):
             power = ObservedPower.UNKNOWN  # No leader takes this for the end of the attempt.
         return VmReport(
             vm_id=vm_id,
@@ -75,6 +76,8 @@ class VmReports:
             disks_went_on=outcome.irreversible,
             memory_mib=outcome.memory_mib,
             merged_files=outcome.merged,
+            pivot_request=self._changes.pivots.request(vm_id),
+            pivot_result=self._changes.pivots.result(vm_id),
             kept_gib=outcome.retained_gib,
             virtualization="" if domain is None else domain.virtualization,
             differences=self._changes.drift.differences(vm_id),
@@ -102,5 +105,6 @@ class VmReports:
             removed=True,
             disk_change=outcome.change,
             disk_fault=outcome.fault,
+            pivot_result=self._changes.pivots.result(desired.vm_id),
             kept_files=retained_files,
         )

@@ -107,6 +107,11 @@ async def _precheck(context: StepContext) -> Outcome:
     """Collect the blockers from both nodes, and fail with the complete list if there are any."""
     vm, claim = _running(context)
     assert claim.destination is not None, "it was admitted"
+    if vm.disks.pivot is not None:  # the claim makes the source conclude it at once
+        why = "the source has not reported the newest files of the VM's disks"
+        if context.is_over_limit(PRECHECK_LIMIT):
+            raise StepFailed(problem("node_unreachable", why, retryable=True))
+        return Waits(why)
     try:
         blockers = await ask_blockers(context, vm, claim.source, claim.destination)
     except NodeUnreachable as unreachable:

@@ -112,6 +112,8 @@ async def _switch(context: StepContext) -> Outcome:
         return Waits("the node has not confirmed the disk switch yet")
     if move is not None:
         _check_vm_and_node(context)
+        if vm is not None and vm.disks.pivot is not None:
+            return Waits("the node has not reported the newest files of the VM's disks")
         return Writes(name_copies)
     if not journal.node or (vm is not None and has_moved(vm, journal)):
         return Done(unchanged)

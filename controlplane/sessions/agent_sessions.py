@@ -32,6 +32,7 @@ from controlplane.sessions.revocation import check_admitted
 from controlplane.sessions.session import AgentChannel, AgentSession
 from controlplane.state import ClusterState
 from controlplane.store.applier import Applier
+from shared.derived.disk_merges import has_mergeable_files
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import nodes_of
 from shared.errors import (
@@ -60,6 +61,7 @@ from shared.messages.protocol import (
 from shared.messages.queries import Answer, Query
 from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
+from shared.records.cluster import Cluster
 from shared.records.images import Image
 from shared.records.network.security_groups import SecurityGroup
 from shared.records.pools import Pool
@@ -481,6 +483,11 @@ class AgentSessions:
             session = self._sessions.get(after.id)
             if session is not None and session.boot_id != after.boot_id:
                 session.displaced.set()
+        if isinstance(before, Cluster) and isinstance(after, Cluster):
+            is_finalized = before.schema_level != after.schema_level
+            for stored in self._state.vms.values() if is_finalized else ():
+                if has_mergeable_files(stored.record.disks):
+                    self.mark(stored.record)
         if isinstance(after, TpmState) and (vm := self._state.find(Vm, after.id)) is not None:
             self.mark(vm)
         if isinstance(before, Node) and isinstance(after, Node):

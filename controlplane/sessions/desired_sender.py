@@ -10,6 +10,7 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.encryption import Encryptor
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of, is_repeated, task_in
@@ -149,6 +150,8 @@ class DesiredSender:
             desired = with_firewalls(desired, stored.record, node.record.id, self._state)
         if desired is not None and self._state.standby_series_of(vm_id):
             desired = replace(desired, has_standby=True)
+        if desired is not None and desired.may_merge and self._grants_pivots():
+            desired = replace(desired, helper_merges=True)
         if desired is not None and desired.seeded:
             desired = with_seed(desired, stored.record, self._state, self._encryptor)
         if desired is not None and desired.intent is Intent.RUN and stored.record.next_size:
@@ -157,6 +160,10 @@ class DesiredSender:
             return desired
         order = with_secrets(stored.record, desired.migration, self._migration_report)
         return replace(desired, migration=order)
+
+    def _grants_pivots(self) -> bool:
+        cluster = self._state.cluster()
+        return cluster is not None and cluster.schema_level >= REVIEW_LEVEL
 
     def _image(self, image_id: str) -> Image | None:
         stored = self._state.images.get(image_id)

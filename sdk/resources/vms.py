@@ -23,7 +23,7 @@ from ..views.usage import SeriesView
 from ..views.vm import (
     ConsoleTicketView,
     NicView,
-    SnapshotView,
+    SnapshotList,
     TpmView,
     UpcomingAction,
     VmRow,
@@ -885,16 +885,12 @@ class VmsResource(Resource):
             **options,
         )
 
-    def list_snapshots(self, vm: str) -> tuple[SnapshotView, ...]:
+    def get_snapshots(self, vm: str) -> SnapshotList:
         """List a VM's snapshots, oldest first.
 
         ``GET /api/v1/vms/{vm}/snapshots``
         """
-        return (
-            self._calls.send("GET", f"/api/v1/vms/{segment(vm)}/snapshots")
-            .decode(Page[SnapshotView])
-            .items
-        )
+        return self._calls.send("GET", f"/api/v1/vms/{segment(vm)}/snapshots").decode(SnapshotList)
 
     def create_snapshot(
         self,

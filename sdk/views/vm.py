@@ -350,8 +350,16 @@ class SnapshotView(Struct, frozen=True):
     resumes: bool = False
 
 
+class MergeView(Struct, frozen=True):
+    files: int = 0
+    disk: str = ""
+    bytes_done: int = 0
+    bytes_total: int = 0
+
+
 class SnapshotList(Struct, frozen=True):
     items: tuple[SnapshotView, ...] = ()
+    merge: MergeView | None = None
 
 
 class NicView(Struct, frozen=True):

@@ -5,8 +5,10 @@ from __future__ import annotations
 from collections.abc import Iterator
 from itertools import pairwise
 
+from msgspec.structs import replace
+
 from shared.derived.vm_properties import disk_of_file
-from shared.parts.attachments import DiskState
+from shared.parts.attachments import DiskFiles, DiskState
 
 
 def mergeable_pairs(state: DiskState, chain: tuple[str, ...]) -> Iterator[tuple[str, str]]:
@@ -47,3 +49,45 @@ def held_files(state: DiskState) -> set[str]:
     """Return the files that a clone reads, and that no merge may change."""
     held = (file for snapshot in state.snapshots if snapshot.temporary for file in snapshot.files)
     return {name for each in held for name in each.files}
+
+
+def after_pivot(state: DiskState, *, is_made: bool) -> DiskState:
+    """Return a state without its pivot; a new file takes its place in every backing chain.
+
+    That includes the chains of the changes that were accepted while the pivot was open.
+    """
+    pivot, move = state.pivot, state.move
+    if pivot is None:
+        return state
+    names: tuple[str, ...] = (pivot.old,)
+    if is_made:
+        names = (pivot.old, pivot.new) if pivot.is_overlay else (pivot.new,)
+
+    def replaced(name: str) -> tuple[str, ...]:
+        return names if name == pivot.old else (name,)
+
+    def updated(chains: tuple[DiskFiles, ...]) -> tuple[DiskFiles, ...]:
+        return tuple(
+            replace(chain, files=tuple(new for name in chain.files for new in replaced(name)))
+            for chain in chains
+        )
+
+    if move is not None:  # it has reserved copies of both files
+        gone = {pivot.old, pivot.new}.difference(names)
+        move = replace(move, files=tuple(file for file in move.files if file.original not in gone))
+    return replace(
+        state,
+        pivot=None,
+        move=move,
+        files=updated(state.files),
+        snapshots=tuple(replace(saved, files=updated(saved.files)) for saved in state.snapshots),
+        discarded=tuple(
+            replace(file, name=name) for file in state.discarded for name in replaced(file.name)
+        ),
+    )
+
+
+def possible_tops(state: DiskState, top: str) -> tuple[str, ...]:
+    """Return the names of which a disk's pool has at least one: a pivot may replace its top."""
+    pivot = state.pivot
+    return (top, pivot.new) if pivot is not None and pivot.old == top else (top,)

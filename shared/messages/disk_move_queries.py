@@ -1,4 +1,4 @@
-"""Defines what the control plane asks a node about the move of a disk.
+"""Defines what the control plane asks a node about the move of a disk, or a merge.
 
 A question is the payload of a query of the kind ``DISK_MOVE``, and changes nothing: the VM's record
 alone tells the node what to do.
@@ -24,7 +24,19 @@ class AskFileSizes(Struct, frozen=True, kw_only=True, tag="sizes"):
     files: tuple[PoolFile, ...]
 
 
-MoveQuestion = AskMoveState | AskFileSizes
+class AskMergeProgress(Struct, frozen=True, kw_only=True, tag="merge"):
+    """Answered with ``MergeProgress``; agents of 0.7 do not know it."""
+
+
+MoveQuestion = AskMoveState | AskFileSizes | AskMergeProgress
+
+
+class MergeProgress(Struct, frozen=True, kw_only=True):
+    """The commit of one file of a running guest's disk; ``disk`` is empty while there is none."""
+
+    disk: str = ""
+    bytes_done: int = 0
+    bytes_total: int = 0
 
 
 class MoveState(Struct, frozen=True, kw_only=True):

@@ -19,7 +19,7 @@ from shared.messages.record_copies import RecordCopies
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, PoolFile, Port
 from shared.parts.containers import ProgramStatus
-from shared.parts.disk_moves import DiskMove
+from shared.parts.disk_moves import DiskMove, PivotRequest, PivotResult
 from shared.parts.firewall import NicFirewall
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.inventory import Inventory
@@ -209,6 +209,9 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     disk_fault: Problem | None = None
     disks_went_on: bool = False
     merged_files: tuple[PoolFile, ...] = ()
+    pivot_request: PivotRequest | None = None
+    # Of the last pivot on this node. It applies before all other fields about disks.
+    pivot_result: PivotResult | None = None
     kept_gib: dict[str, int] | None = None
     addresses: tuple[str, ...] | None = None
     request_fault: Problem | None = None
@@ -400,7 +403,8 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     That holds only during the session in which it was sent; agents of 0.5 ignore it.
 
     ``may_merge``: its disks have files to merge, also while it is stopped. No operation holds them,
-    and the VM goes to no other node before this one has let it go.
+    and the VM goes to no other node before this one has let it go. ``helper_merges``: the leader
+    grants pivots, so the files of a running guest in directory pools can be merged.
 
     ``firewalls`` are those of its NICs on bridges that have security groups. They change without a
     new ``revision`` when a group's rules do.
@@ -447,6 +451,7 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     ends_at_reboot: bool = False
     is_job: bool = False
     may_merge: bool = False
+    helper_merges: bool = False
     tpm: DesiredTpm | None = None
     firewalls: tuple[NicFirewall, ...] = ()
     probe: Probe | None = None

@@ -13,7 +13,7 @@ from datetime import datetime
 
 from msgspec import Struct
 
-from shared.parts.disk_moves import DiskMove
+from shared.parts.disk_moves import DiskMove, DiskPivot
 from shared.parts.ovn import OvnPort
 
 
@@ -185,7 +185,8 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
 
     ``lazy`` names the disks that still read from a vault what their file lacks. In the change that
     gives them a complete file, the earlier one is ``discarded``. ``move`` is that of a disk to
-    another pool, until its node has made or refused the change that ends it.
+    another pool, until its node has made or refused the change that ends it. While there is a
+    ``pivot``, its new file may have taken the place of its old one in all these chains.
     """
 
     change: int = 0
@@ -196,6 +197,7 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
     misleading: int | None = None
     lazy: tuple[str, ...] = ()
     move: DiskMove | None = None
+    pivot: DiskPivot | None = None
 
 
 def subnet_of(port: Port) -> str | None:

@@ -1,4 +1,4 @@
-"""Defines what records and messages say about a disk that moves to another pool.
+"""Defines what records and messages say about a disk that moves to another pool, or pivots.
 
 Every file of the disk gets a new name there, with a number of its own. So no name ever means two
 files, and nothing that an abandoned move has left can be taken for a file of a later one.
@@ -53,3 +53,32 @@ class DiskMoveJournal(Struct, frozen=True, kw_only=True, tag="move_disk", gc=Fal
     change: int = 0
     copies: tuple[str, ...] = ()
     mib_per_s: int = 0
+
+
+class DiskPivot(Struct, frozen=True, kw_only=True, gc=False):
+    """Allows a guest to continue in the file ``new``, for a merge, until its node has reported.
+
+    ``new`` has the number ``change``. It replaces the top file ``old``, or ``is_overlay`` of it.
+    """
+
+    disk: str
+    pool: str
+    old: str
+    new: str
+    change: int
+    is_overlay: bool = False
+
+
+class PivotRequest(Struct, frozen=True, kw_only=True, gc=False):
+    """An agent's request for a ``DiskPivot``; void unless ``change`` is the record's last one."""
+
+    disk: str
+    change: int
+    is_overlay: bool = False
+
+
+class PivotResult(Struct, frozen=True, kw_only=True, gc=False):
+    """Whether the ``DiskPivot`` with the number ``change`` was made; if not, it never will be."""
+
+    change: int
+    is_made: bool

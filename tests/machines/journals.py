@@ -41,12 +41,6 @@ class Journals:
         self._refusals += find_refusals(text)
 
     def take_refusals(self) -> list[str]:
-        """Return the refusals that were read, except the first of a merge, and forget them.
-
-        libvirt's profile denies a running guest most merges, and only an attempt shows that.
-        """
+        """Return the refusals that were read, and forget them."""
         refusals, self._refusals = self._refusals, []
-        merge = next((line for line in refusals if "'block-commit'" in line), None)
-        if merge is not None:
-            refusals.remove(merge)
         return refusals

@@ -21,10 +21,9 @@ def test_files_of_deleted_snapshots_are_merged(cluster: Cluster) -> None:
     assert len(files_of(guest)) == 2 * 4
 
     cluster.novacron("vm snapshot rm db s1 --yes")
-    wait_for(lambda: len(files_of(guest)) < 2 * 4, "the first disk's merge")
-    assert guest.checksums() == newest
+    wait_for(lambda: "Merging" not in cluster.novacron("vm show db"), "the merges of both disks")
+    assert (guest.checksums(), len(files_of(guest))) == (newest, 2 * 3)
     cluster.novacron("vm stop db")
-    wait_for(lambda: len(files_of(guest)) == 2 * 3, "the second disk's merge")
 
     cluster.novacron("vm snapshot revert db s2 --yes")
     cluster.novacron("vm start db")

@@ -52,6 +52,7 @@ from tests.sim.workloads.imports import Imports
 from tests.sim.workloads.ledger import DiskTrouble, audit, before_midnight
 from tests.sim.workloads.losses import Losses
 from tests.sim.workloads.memory import MemorySnapshots
+from tests.sim.workloads.merges import Merges
 from tests.sim.workloads.next_sizes import NextSizes
 from tests.sim.workloads.overlays import Overlays
 from tests.sim.workloads.rebalances import VMS_MAX, Rebalances
@@ -148,6 +149,7 @@ class _Run:
         self._losses: Losses | None = None
         self._clones: Clones | None = None
         self._moved: MovedDisks | None = None
+        self._merges: Merges | None = None
         self._standbys: Standbys | None = None
         self._stopped_moves: StoppedMoves | None = None
         self._restarts: Restarts | None = None
@@ -306,6 +308,11 @@ class _Run:
                 disk_moves = DiskMoves(cluster, self._judge.replay, self._seed)
                 disk_moves.client.outcomes = workload.client.outcomes
                 tasks.create_task(disk_moves.run(self._settings.duration_s))
+            every = self._settings.merges_every
+            if cluster.settings.backups and every > 0 and (self._seed + 1) % every == 0:
+                self._merges = Merges(cluster, self._judge.replay, self._seed)
+                self._merges.client.outcomes = workload.client.outcomes
+                tasks.create_task(self._merges.run(self._settings.duration_s))
             if cluster.settings.backups and self._seed % 3 in self._settings.standbys:
                 self._standbys = Standbys(cluster, self._judge.replay, self._seed)
                 self._standbys.client.outcomes = workload.client.outcomes
@@ -500,6 +507,9 @@ class _Run:
         if self._moved is not None and self._violation is None:
             for lost in self._moved.faults(event):
                 self._observe(lost)
+        if self._merges is not None and self._violation is None:
+            for wrong in self._merges.faults(event):
+                self._observe(wrong)
         if self._stopped_moves is not None and self._violation is None:
             for arrival in self._stopped_moves.faults(event):
                 self._observe(arrival)

@@ -43,8 +43,7 @@ CUT_S = 40.0
 def original(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Original]:
     content = tmp_path_factory.mktemp("images") / "large"
     content.write_bytes(bytes(DATA_AT_BYTES) + os.urandom(DATA_BYTES))
-    # With leases, a guest that keeps running merges only the files of its first clone.
-    with Lab(LabPlan(nodes=2, guest_agent=True, disk_leases=False)) as lab:
+    with Lab(LabPlan(nodes=2, guest_agent=True)) as lab:
         made = Original(lab, content, copy=True)
         with contextlib.closing(made.api):
             yield made

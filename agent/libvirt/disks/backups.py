@@ -45,7 +45,12 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import checkpoints, volumes
 from agent.libvirt.storage.ceph_guard import check_responding
 from agent.libvirt.storage.checkpoints import LiveDisk
-from agent.libvirt.storage.disk_domains import HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
+from agent.libvirt.storage.disk_domains import (
+    HELPER_PREFIX,
+    LIVE_HELPER_PREFIX,
+    MERGE_HELPER_PREFIX,
+    helper_xml,
+)
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.stores import store_of
 from agent.libvirt.xml.disk_source import DiskSource
@@ -369,7 +374,8 @@ def profile_suffix(domain: libvirt.virDomain) -> str:
 
 def end_helper(connection: libvirt.virConnect, name: str, only: str = "") -> None:
     """Destroy the helpers that hold a stopped domain's disks; ``only`` selects a name prefix."""
-    for prefix in (only,) if only else (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX, MERGE_HELPER_PREFIX):
+    prefixes = (_HELPER_PREFIX, CAPTURE_HELPER_PREFIX, MERGE_HELPER_PREFIX, LIVE_HELPER_PREFIX)
+    for prefix in (only,) if only else prefixes:
         _end_helper(connection, prefix + name)
 
 

@@ -41,7 +41,7 @@ from agent.libvirt.definitions.reader import (
     resolved,
     with_pool_files,
 )
-from agent.libvirt.disks import disk_copies, io_control, offline_merges
+from agent.libvirt.disks import disk_copies, file_pins, io_control, offline_merges, unlocked_merges
 from agent.libvirt.disks.active_merges import end_early, merge_down
 from agent.libvirt.disks.backups import end_helper
 from agent.libvirt.disks.file_fetch import LibvirtFetch
@@ -51,7 +51,7 @@ from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.storage import checkpoints, volumes
 from agent.libvirt.storage.ceph_guard import check_responding
 from agent.libvirt.storage.direct_io import BTRFS
-from agent.libvirt.storage.disk_domains import MERGE_HELPER_PREFIX
+from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX, MERGE_HELPER_PREFIX
 from agent.libvirt.storage.images import file_of_copy
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table, disk_bytes
@@ -281,6 +281,22 @@ class LibvirtDisks:
             name, generation, lambda domain: domain.blockCommit(merge.target, lower, upper, 0, 0)
         )
 
+    async def top_bytes(self, name: str, generation: int, target: str) -> int:
+        return int(await self._of(name, generation, lambda domain: domain.blockInfo(target)[2]))
+
+    async def commit_live(
+        self, name: str, generation: int, pool: str, merge: Merge, on_progress: OnProgress
+    ) -> None:
+        await unlocked_merges.commit(
+            self._link, self._pools, name, generation, pool, merge, on_progress
+        )
+
+    async def set_backing_live(self, name: str, pool: str, overlay: str, backing: str) -> None:
+        await unlocked_merges.set_backing(self._link, self._pools, name, pool, overlay, backing)
+
+    async def end_live_merge(self, name: str) -> None:
+        await self._link.act(partial(end_helper, name=name, only=LIVE_HELPER_PREFIX))
+
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
         await offline_merges.merge_stopped(self._link, self._pools, name, disk, merge)
 
@@ -457,6 +473,7 @@ def _attached(domain: libvirt.virDomain, directories: Directories) -> tuple[Atta
                 job=_JOBS_OF_OTHERS.get(job["type"], "") if job else "",
             )
         )
+    file_pins.remove_unneeded(domain)
     return tuple(found)
 
 

@@ -29,6 +29,7 @@ from agent.hypervisor.disk_plan import Merge, SkippedFile, WantedDisk
 from agent.hypervisor.restores import short_name
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.disks.disk_copies import ask_qemu, live_disk
+from agent.libvirt.disks.file_pins import PIN_PREFIX
 from agent.libvirt.storage.disk_domains import MERGE_HELPER_PREFIX, end_leftover, running_helper
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import (
@@ -64,7 +65,7 @@ async def merge(
             raise HypervisorError(f"volume {over!r} is not an overlay of {upper!r}")
         await store.write_header(over, with_backing(head, (await store.backing(lower)).path))
 
-    await _until_ended(steps(), cancelled)
+    await until_ended(steps(), cancelled)
 
 
 async def merge_stopped(
@@ -90,10 +91,10 @@ async def merge_stopped(
             partial(_commit, name=name, lower=merge.lower, upper=upper, cancelled=cancelled)
         )
         await store.claim(disk.files[-1])  # the commit may have taken long
-        _check(cancelled)
+        check_cancelled(cancelled)
         await link.run_long(bypass)
 
-    await _until_ended(steps(), cancelled)
+    await until_ended(steps(), cancelled)
 
 
 async def relink(
@@ -110,15 +111,15 @@ async def relink(
     def change_header(connection: libvirt.virConnect) -> None:
         disk = source.apply(disk_element(_TARGET, "", "merged", IoLimits()))
         with running_helper(connection, MERGE_HELPER_PREFIX + domain_name, disk) as domain:
-            overlay = _nodes_by_volume(domain)[skipped.overlay]
+            overlay = nodes_by_volume(domain)[skipped.overlay]
             _change_backing(domain, overlay, overlay, backing.path)
 
-    await _until_ended(link.run_long(change_header), asyncio.Event())
+    await until_ended(link.run_long(change_header), asyncio.Event())
     if backing_name(await store.read(skipped.overlay, 0, PAGE_BYTES)) != skipped.name:
         raise HypervisorError(f"QEMU has not changed the backing file of {skipped.overlay!r}")
 
 
-async def _until_ended(steps: Awaitable[None], cancelled: asyncio.Event) -> None:
+async def until_ended(steps: Awaitable[None], cancelled: asyncio.Event) -> None:
     """Await ``steps``. On cancellation, set ``cancelled`` and still wait until they have ended."""
     task = asyncio.ensure_future(steps)
     try:
@@ -159,12 +160,12 @@ def _commit(
         while not _is_ready(domain):
             if not domain.blockJobInfo(_TARGET, 0):
                 raise HypervisorError(f"QEMU could not merge {upper.path!r}: is its pool full?")
-            _check(cancelled)
+            check_cancelled(cancelled)
             time.sleep(_POLL_PERIOD_S)
         domain.blockJobAbort(_TARGET, 0)
 
 
-def _check(cancelled: asyncio.Event) -> None:
+def check_cancelled(cancelled: asyncio.Event) -> None:
     if cancelled.is_set():
         raise HypervisorError("the merge was cancelled")
 
@@ -175,22 +176,22 @@ def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower
     The helper's locks keep guests from opening the disk meanwhile. QEMU flushes the header when it
     closes the file.
     """
-    nodes = _nodes_by_volume(domain)
+    nodes = nodes_by_volume(domain)
     if not nodes.keys() >= {*files}:
         raise HypervisorError(f"another tool has changed the backing chain of {files[-1]!r}")
     top, over = nodes[files[-1]], nodes[files[files.index(upper) + 1]]
-    _copy_bitmaps(domain, nodes[upper], top)
+    copy_bitmaps_to_top(domain, nodes[upper], top)
     _change_backing(domain, top, over, lower)
 
 
-def _nodes_by_volume(domain: libvirt.virDomain) -> dict[str, Mapping[str, Any]]:
+def nodes_by_volume(domain: libvirt.virDomain) -> dict[str, Mapping[str, Any]]:
     found = ask_qemu(domain, "query-named-block-nodes", flat=True)
     by_name = {node["node-name"]: node for node in found}
     # Only the node that libvirt names "storage" is sure to have a plain path.
     return {
         name_in(node["file"]): by_name.get(name.replace("-storage", "-format"), node)
         for name, node in by_name.items()
-        if node["drv"] in ("file", "rbd")
+        if node["drv"] in ("file", "rbd") and not name.startswith(PIN_PREFIX)
     }
 
 
@@ -201,7 +202,7 @@ def _change_backing(
     ask_qemu(domain, "change-backing-file", device=top["node-name"], **change)
 
 
-def _copy_bitmaps(
+def copy_bitmaps_to_top(
     domain: libvirt.virDomain, upper: Mapping[str, Any], top: Mapping[str, Any]
 ) -> None:
     """Merge the dirty bitmaps of ``upper``, which leaves the chain, into those of the top file.

@@ -34,6 +34,7 @@ BACKUPS = _PREFIX
 KINDS = (CHECKPOINT_PREFIX, BACKUPS)
 _QUERY = '{"execute": "query-block"}'
 _QUERY_NODES = '{"execute": "query-named-block-nodes", "arguments": {"flat": true}}'
+_REMOVE = "block-dirty-bitmap-remove"
 _DEVICES = "/machine/peripheral/"
 _REMOVABLE = ("cdrom", "floppy")
 # Version 2 of qcow2.
@@ -178,13 +179,37 @@ def delete_temporary(domain: libvirt.virDomain, disks: Iterable[LiveDisk]) -> No
 
 def _delete(domain: libvirt.virDomain, targets: Mapping[str, list[str]]) -> None:
     """Delete checkpoints from disks, by name, as far as libvirt can."""
-    for name, on in sorted(targets.items()):
+    tops = _tops_of_file_chains(domain) if targets else {}
+    for name, on_all in sorted(targets.items()):
+        for node in (tops[target] for target in on_all if target in tops):
+            remove = {"execute": _REMOVE, "arguments": {"node": node, "name": name}}
+            answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, json.dumps(remove), 0))
+            if "error" in answer:
+                log.info("%s: checkpoint %s stays: %s", domain.name(), name, answer["error"])
+        if not (on := [target for target in on_all if target not in tops]):
+            continue
         checkpoint = domain.checkpointCreateXML(checkpoint_xml(name, on, recorded=True), _RECORD)
         try:
             checkpoint.delete(0)
         except libvirt.libvirtError as error:
             log.info("%s: checkpoint %s stays on its disks: %s", domain.name(), name, error)
             checkpoint.delete(_RECORD_ONLY)
+
+
+def _tops_of_file_chains(domain: libvirt.virDomain) -> dict[str, str]:
+    """Return QEMU's node of each top file that has backing files in a directory, by target.
+
+    Their bitmaps are deleted from the top file alone. libvirt would make QEMU write to the backing
+    files too, with metadata that a merge's helper may have outdated.
+    """
+    root, inserted = parse_xml(xml_of(domain)), _read_files(domain)
+    if root is None:
+        raise HypervisorError("libvirt's domain XML cannot be parsed")
+    return {
+        _attribute(disk, "target", "dev"): inserted[alias]["node-name"]
+        for disk in root.iterfind("./devices/disk[@type='file']")
+        if len(layers_of(disk)) > 1 and (alias := _attribute(disk, "alias", "name")) in inserted
+    }
 
 
 def checkpoint_xml(name: str, targets: Iterable[str], *, recorded: bool = False) -> str:

@@ -17,6 +17,7 @@ from agent.libvirt.node.facts import ARCHITECTURE
 PROBE_NAME = "novacron-kvm-probe"
 HELPER_PREFIX = "novacron-disks-"
 MERGE_HELPER_PREFIX = f"{HELPER_PREFIX}merge-"
+LIVE_HELPER_PREFIX = f"{MERGE_HELPER_PREFIX}live-"
 # QEMU itself needs no more, and its firmware never starts.
 _MEMORY_MIB = 32
 _PAUSED = libvirt.VIR_DOMAIN_START_PAUSED | libvirt.VIR_DOMAIN_START_AUTODESTROY

@@ -21,6 +21,7 @@ from msgspec import Struct
 from agent.libvirt.storage.streams import download, upload
 from agent.libvirt.storage.thin_volumes import real_space
 from agent.libvirt.storage.unlink import is_unlink_denied, unlink_as_root
+from shared.derived.disk_merges import possible_tops
 from shared.derived.vm_properties import files_of_disk, written_files
 from shared.errors import DiskMissing, FieldError, HypervisorError, PoolAtWork
 from shared.messages.queries import DestinationQuestion
@@ -258,7 +259,8 @@ def check_arrival(
         if disk.pool != pool:
             continue
         if disk.name not in question.copied:
-            if find_volume(found, file.name) is None:
+            tops = possible_tops(question.disks, file.name)
+            if all(find_volume(found, name) is None for name in tops):
                 message = (
                     f"pool {pool!r} is configured as shared, but has no volume {file.name!r} here"
                 )

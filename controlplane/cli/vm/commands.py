@@ -43,7 +43,7 @@ from controlplane.cli.vm.disk_moves import move_disk
 from controlplane.cli.vm.disks import cdrom, grow_disk, limit_disk, remove_disk, snapshot
 from controlplane.cli.vm.explain import explain
 from controlplane.cli.vm.fields import spec_fields
-from controlplane.cli.vm.file_merges import merge_files
+from controlplane.cli.vm.file_merges import merge_fields, merge_files
 from controlplane.cli.vm.guest import guest
 from controlplane.cli.vm.label import label
 from controlplane.cli.vm.locate import locate
@@ -201,6 +201,7 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         *([("Node loss", status.node_loss)] if status.node_loss else []),
         *container_fields(invocation, seen),
         *upcoming_fields(invocation, seen.id),
+        *merge_fields(invocation, seen),
         ("Domain", seen.domain_name),
         ("Adopted", _adoption(seen)),
         ("Addresses", "\n".join(status.addresses) or out.NOTHING),

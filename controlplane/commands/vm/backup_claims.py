@@ -6,10 +6,15 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
-from shared.derived.vm_properties import disks_change, is_held_for_revert, may_run_elsewhere
+from shared.derived.vm_properties import (
+    disks_change,
+    is_held_for_revert,
+    may_run_elsewhere,
+    names_volume,
+)
 from shared.errors import StateConflict
 from shared.journals.backups import BackupJournal, RestoreJournal
-from shared.model import Operation, Vm
+from shared.model import AttemptState, Node, Operation, Vm
 
 
 def free_vm(transaction: Transaction, operation: Operation) -> Operation:
@@ -57,6 +62,18 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
                 "until its node confirms the switch"
             )
         return _without_claim(vm)
+    pivot, node = vm.disks.pivot, transaction.find(Node, vm.status.node or "")
+    if (
+        pivot
+        and node
+        and node.is_off
+        and names_volume(pivot.old)
+        and pivot.pool in node.shared_pools
+    ):
+        raise StateConflict(
+            f"the node of {vm.name!r} was lost during a merge of volume {pivot.disk!r}: start the "
+            "VM on another node first, which finds the volume's newest file"
+        )
     claim = vm.status.backup
     holder = None if claim is None else transaction.find(Operation, claim.operation)
     follows = holder is not None and isinstance(holder.saga, RestoreJournal)
@@ -74,7 +91,8 @@ def reason_to_wait(vm: Vm) -> str:
         return f"{status.backup.operation} is using the VM's disks"
     if status.migration is not None:
         return f"{status.migration.operation} is migrating the VM"
-    if disks_change(vm):
+    has_ended = status.attempt is not None and status.attempt.state is AttemptState.ENDED
+    if disks_change(vm) or (has_ended and vm.disks.pivot is not None):
         return "the VM's disks are being changed"
     if status.node is None or may_run_elsewhere(vm):
         return "the VM's node is not determined yet"

@@ -122,6 +122,8 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         # Nothing reads these, so they are not copied; but they go with the old files.
         unused = () if volume is None or volume.salvage is None else volume.salvage.other_files
         names = (*unused, *files_with_snapshots(vm.id, vm.spec, vm.disks, disk.name))
+        if (pivot := vm.disks.pivot) is not None and pivot.disk == disk.name:
+            names = (*names, pivot.new)  # its result drops the file that does not exist
         memory = self._memory_along(transaction, vm, disk)
         first = vm.disks.change + 1
         files = [
@@ -167,6 +169,8 @@ def why_overtaken(vm: Vm, operation: Operation) -> str:
     move = move_of(vm, operation)
     if move is None or vm.deleting or vm.status.node != journal_of(operation).node:
         return "the VM has left its node in the meantime"
+    if vm.disks.pivot is not None:
+        return ""  # its result decides which of the move's files exist
     names = files_with_snapshots(vm.id, vm.spec, vm.disks, move.disk)
     is_same = names[-1:] == (move.files[-1].original,) and set(names) <= move.names.keys()
     if not is_same or vm.disks.change >= move.change or vm.disks_before is not None:

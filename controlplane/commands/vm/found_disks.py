@@ -206,7 +206,7 @@ def _with_files(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     # A change that was in progress at the time of the backup has ended.
     free_volumes(transaction, vm, retained=vm.spec.disks)
     lazy = () if old else vm.disks.lazy
-    state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy)
+    state = replace(vm.disks, files=tuple(made_of), discarded=(), lazy=lazy, pivot=None)
     if switches_pool(vm):
         state = replace(state, move=None)
     if vm.spec.container is not None and made_of[0].files[0] != known[0].files[0]:

@@ -187,6 +187,8 @@ def _check_free(transaction: Transaction, vm: Vm) -> StoppedMove | None:
         raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
     if not is_copied:
         return None
+    if vm.disks.pivot is not None:
+        raise StateConflict(f"the node of {vm.name!r} has not reported its newest files yet")
     require_level(transaction, STORAGE_LEVEL, "offline migration of a VM with local disks")
     return StoppedMove(
         generation=vm.status.generation,

@@ -61,8 +61,10 @@ def with_differences(transaction: Transaction, vm: Vm, report: VmReport, by: Aut
 def with_reported_files(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
     """Return a VM with the files in its record that its guest writes to, after a merge by others.
 
-    The recorded files are older from then on. An open change of the disks decides about them first.
+    The recorded files are older from then on. An open change or pivot decides about them first.
     """
+    if vm.disks.pivot is not None:
+        return vm
     if report.missed_moves and not disks_change(vm):
         return with_missed_moves(transaction, vm, report.missed_moves)
     if not report.disk_files or disks_change(vm):

@@ -36,6 +36,7 @@ from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
 from controlplane.commands.vm.firewall_reports import observe_firewall, observe_taps
+from controlplane.commands.vm.moved_disks import with_granted_pivot, with_pivot_result
 from controlplane.commands.vm.next_size import (
     failed_by_size,
     sized_at_end,
@@ -104,6 +105,8 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
             return
         if vm.status.unproven is not None or is_of_before_restore(transaction, self.report):
             return
+        if (pivoted := with_pivot_result(vm, self.report)) is not vm:
+            put_vm(transaction, vm := pivoted)
         vm = observe_taps(transaction, vm, self.report)
         if is_watched(vm):
             managed = observe_adopted(transaction, vm, self.report, self.by)
@@ -142,6 +145,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
         observed = with_copy_hint(transaction, _observe(transaction, followed, report, self.by))
         observed = with_reported_health(transaction, observed, report, self.by)
         observed = observe_resume(with_finished_job(transaction, observed, report), report)
+        observed = with_granted_pivot(transaction, observed, report)
         # A report with nothing new but its revision is not worth a write.
         if observed != replace(
             vm, status=replace(vm.status, observed_revision=observed.status.observed_revision)

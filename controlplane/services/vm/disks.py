@@ -2,17 +2,19 @@
 
 from __future__ import annotations
 
+import asyncio
+import contextlib
 from datetime import datetime
 
 from msgspec import Struct
-from msgspec.structs import replace
+from msgspec.structs import asdict, replace
 
 from controlplane.commands.memory.resuming import memory_for_start
 from controlplane.commands.memory.saving import pool_for_memory
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.disk_limits import LimitDisk
 from controlplane.commands.vm.disk_removal import RemoveDisk
-from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd
+from controlplane.commands.vm.disks import EjectCd, GrowDisk, InsertCd, is_running
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot, snapshot_of
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.operation_starts import start_operation
@@ -29,11 +31,18 @@ from controlplane.services.schemas.requests import (
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.vm.reverts import revert_and_restart
+from shared.derived.disk_merges import mergeable_pairs
 from shared.derived.snapshot_memory import whole_gib
-from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
+from shared.errors import FieldError, NotFound, NovacronError, StateConflict, ValidationFailed
+from shared.messages.disk_move_queries import AskMergeProgress, MergeProgress
+from shared.messages.queries import Query, QueryKind
 from shared.model import Vm
 from shared.parts.attachments import VmSnapshot
 from shared.parts.pools import DEFAULT_LIMITS
+from shared.runtime.codec import pack, unpack
+
+# An agent answers from its memory; the list does not wait for one that hangs.
+PROGRESS_LIMIT_S = 2.0
 
 _PLAIN_REVERT = RevertOrder()
 
@@ -56,8 +65,22 @@ class SnapshotView(Struct, frozen=True, kw_only=True):
     resumes: bool = False
 
 
+class MergeView(Struct, frozen=True, kw_only=True):
+    """The ``files`` that no snapshot needs are yet to be merged, one at a time. ``disk`` has the
+    one that the VM's node is merging under the running guest; empty if none is, or it is unknown.
+    """
+
+    files: int
+    disk: str = ""
+    bytes_done: int = 0
+    bytes_total: int = 0
+
+
 class SnapshotList(Struct, frozen=True, kw_only=True):
+    """``merge`` is null unless files of deleted snapshots remain."""
+
     items: tuple[SnapshotView, ...]
+    merge: MergeView | None = None
 
 
 @needs(Permission.VMS_WRITE)
@@ -135,7 +158,27 @@ async def list_snapshots(context: Context, principal: Principal, reference: str)
     """Return a VM's snapshots, oldest first. Raises Forbidden, NotFound."""
     vm = find_vm(context, principal, reference).record
     shown = (snapshot for snapshot in vm.disks.snapshots if not snapshot.temporary)
-    return SnapshotList(items=tuple(_view(vm, snapshot) for snapshot in shown))
+    merge = await _merge_view(context, principal, vm)
+    return SnapshotList(items=tuple(_view(vm, snapshot) for snapshot in shown), merge=merge)
+
+
+async def _merge_view(context: Context, principal: Principal, vm: Vm) -> MergeView | None:
+    files = sum(1 for chain in vm.disks.files for _ in mergeable_pairs(vm.disks, chain.files))
+    if not files or vm.adoption is not None:
+        return None
+    query = Query(
+        id=f"{principal.request_id}-merge",
+        kind=QueryKind.DISK_MOVE,
+        vm_id=vm.id,
+        domain_name=vm.domain_name,
+        payload=pack(AskMergeProgress()),
+    )
+    progress, cluster = MergeProgress(), context.state.cluster()
+    if is_running(vm) and cluster is not None and cluster.schema_level >= REVIEW_LEVEL:
+        with contextlib.suppress(NovacronError, TimeoutError):
+            async with asyncio.timeout(PROGRESS_LIMIT_S):
+                progress = unpack(await context.ask(vm.status.node or "", query), MergeProgress)
+    return MergeView(files=files, **asdict(progress))
 
 
 @needs(Permission.VMS_WRITE)

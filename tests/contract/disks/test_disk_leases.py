@@ -9,10 +9,9 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from agent.hypervisor.disk_plan import Merge, WantedDisk
+from agent.hypervisor.disk_plan import Merge
 from agent.libvirt.disks import leases
 from agent.libvirt.driver import LibvirtDriver
-from agent.storage.disk_obstacles import is_leased as is_refused_by_lease
 from shared.derived.vm_properties import volume_name
 from shared.errors import DiskLocked
 from shared.model import BootSpec, DiskSpec, ObservedPower
@@ -130,28 +129,6 @@ async def test_files_of_snapshots_are_merged(
 
     await until(is_merged_down, "the guest writes to the lowest file")
     await assert_resumes_with_all_leases(driver, libvirtd)
-
-
-async def test_second_merge_into_a_file_is_refused_until_the_guest_stops(
-    driver: LibvirtDriver,
-) -> None:
-    last = ROOT.replace(".qcow2", "+3.qcow2")
-    for name in (ROOT_1, ROOT_2, last):
-        await snapshot(driver, name)
-    await driver.disks.merge(NAME, 1, Merge("vda", ROOT_1, ROOT))
-
-    async def is_merged() -> bool:
-        return ROOT_1 not in (await attached(driver))["vda"].files
-
-    await until(is_merged, "the first file is merged")
-    second = Merge("vda", ROOT_2, ROOT)
-    with pytest.raises(DiskLocked) as refused:
-        await driver.disks.merge(NAME, 1, second)
-    assert is_refused_by_lease(refused.value)
-    await driver.stop(NAME, 1)
-    disk = WantedDisk(name="root", pool="default", size_gib=1, files=(ROOT, ROOT_2, last))
-    await driver.disks.merge_stopped(NAME, disk, second)
-    assert (await driver.disks.content("default")).below[last] == ROOT
 
 
 async def test_overlay_of_a_vaults_disk_is_created(libvirtd: LibvirtProcess) -> None:

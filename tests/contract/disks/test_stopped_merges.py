@@ -105,7 +105,7 @@ async def test_merge_of_a_disk_that_has_grown_loses_no_change(node: Node) -> Non
 @pytest.mark.long
 @only_on_libvirt
 @pytest.mark.parametrize("victim", ["helper", "libvirtd"])
-@pytest.mark.parametrize("step", ["_is_ready", "_copy_bitmaps", "_bypass"])
+@pytest.mark.parametrize("step", ["_is_ready", "copy_bitmaps_to_top", "_bypass"])
 async def test_killed_merge_loses_neither_data_nor_changes(
     node: Node, victim: str, step: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:

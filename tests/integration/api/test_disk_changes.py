@@ -70,9 +70,10 @@ async def test_a_vm_goes_back_to_what_it_was(world: World) -> None:
         await api.done(await api.write("DELETE", "/vms/web/snapshots/one"))
 
         async def is_merged() -> bool:
-            return chain(node, vm, "vda") == ["root", "root+2"]
+            return (await api.get(SnapshotList, "/vms/web/snapshots")).merge is None
 
         await until(is_merged, "files are merged")
+        assert "root+1" not in chain(node, vm, "vda")
         assert world.starts_and_ends(vm.id) == (1, 0)
 
         with pytest.raises(Refused, match="stop it first"):
@@ -83,10 +84,11 @@ async def test_a_vm_goes_back_to_what_it_was(world: World) -> None:
         await world.vm_is("web", VmPhase.RUNNING)
 
         async def is_tidy() -> bool:
-            return node.volumes() == {f"{vm.id}-root.qcow2", f"{vm.id}-root+4.qcow2"}
+            return len(node.volumes()) == 2
 
         await until(is_tidy, "only what is needed is left")
-        assert chain(node, vm, "vda") == ["root", "root+4"]
+        lowest, _ = chain(node, vm, "vda")
+        assert lowest == "root"
         left = await api.get(SnapshotList, "/vms/web/snapshots")
         assert [snapshot.name for snapshot in left.items] == ["two"]
 

@@ -81,6 +81,26 @@ class ProcessDisks:
     async def merge(self, name: str, generation: int, merge: Merge) -> None:
         await self._calls.act(lambda driver: driver.disks.merge(name, generation, merge))
 
+    async def top_bytes(self, name: str, generation: int, target: str) -> int:
+        return await self._calls.quick(
+            lambda driver: driver.disks.top_bytes(name, generation, target)
+        )
+
+    async def commit_live(
+        self, name: str, generation: int, pool: str, merge: Merge, on_progress: OnProgress
+    ) -> None:
+        await self._calls.by_process(
+            lambda driver: driver.disks.commit_live(name, generation, pool, merge, on_progress)
+        )
+
+    async def set_backing_live(self, name: str, pool: str, overlay: str, backing: str) -> None:
+        await self._calls.by_process(
+            lambda driver: driver.disks.set_backing_live(name, pool, overlay, backing)
+        )
+
+    async def end_live_merge(self, name: str) -> None:
+        await self._calls.act(lambda driver: driver.disks.end_live_merge(name))
+
     async def merge_stopped(self, name: str, disk: WantedDisk, merge: Merge) -> None:
         await self._calls.by_process(lambda driver: driver.disks.merge_stopped(name, disk, merge))
 

@@ -9,15 +9,14 @@ import asyncio
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
-from agent.hypervisor.disk_plan import AttachedDisk
 from agent.simulated.disks import SimulatedDisks
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.schemas.requests import GrowOrder, NewVm
 from controlplane.services.vm.disks import delete_snapshot, grow_disk
 from controlplane.services.vm.vms import create_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volume, create_volume
+from shared.derived.disk_merges import has_mergeable_files
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import disks_change
 from shared.errors import StateConflict
@@ -52,22 +51,13 @@ from tests.worlds.sim.node_loss import lose
 
 def merge_slowly(monkeypatch: pytest.MonkeyPatch) -> None:
     """Have merges take their time, as libvirt's do."""
-    merge, attached = SimulatedDisks.merge, SimulatedDisks.attached
-    jobs: list[asyncio.Task[None]] = []
+    commit = SimulatedDisks.commit_live
 
-    async def job(*arguments: Any) -> None:
+    async def slowly(*arguments: Any) -> None:
         await asyncio.sleep(SLOW_S / 2)
-        await merge(*arguments)
+        await commit(*arguments)
 
-    async def begin(*arguments: Any) -> None:
-        jobs.append(asyncio.create_task(job(*arguments)))
-
-    async def busy(*arguments: Any) -> tuple[AttachedDisk, ...]:
-        disks = await attached(*arguments)
-        return tuple(replace(each, busy=not all(j.done() for j in jobs)) for each in disks)
-
-    monkeypatch.setattr(SimulatedDisks, "merge", begin)
-    monkeypatch.setattr(SimulatedDisks, "attached", busy)
+    monkeypatch.setattr(SimulatedDisks, "commit_live", slowly)
 
 
 def test_clone_has_the_disks_of_its_moment_while_the_original_writes_on() -> None:
@@ -127,7 +117,7 @@ def test_original_that_starts_meanwhile_keeps_its_writes_and_merges_nothing_that
     run(story)
 
 
-def test_clone_waits_for_a_merge_that_is_under_way(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_clone_interrupts_a_merge_that_is_under_way(monkeypatch: pytest.MonkeyPatch) -> None:
     async def story(bench: Bench) -> None:
         await original(bench)
         for name in ("one", "two"):
@@ -249,6 +239,7 @@ def test_restored_cluster_drops_the_snapshot_and_never_starts_half_a_clone(stopp
         backup = await disaster.back_up()
         await succeeds(bench, cloning)
         await asyncio.sleep(10)
+        await bench.until(lambda: not has_mergeable_files(vm(bench).disks), limit_s=300)
         await disaster.strike(backup)
         await disaster.until_recovered()
         await bench.until(lambda: not vm(bench).disks.snapshots and not disks_change(vm(bench)))

@@ -1,4 +1,4 @@
-"""Tests that files which a running guest may not merge go while its VM is stopped."""
+"""Tests that files which cannot be merged under a running guest go while its VM is stopped."""
 
 from __future__ import annotations
 
@@ -28,11 +28,11 @@ DISKS = (*LOCAL, DiskSpec(name="data", size_gib=1, pool=SHARED_POOL))
 
 
 @pytest.fixture(autouse=True)
-def apparmor(monkeypatch: pytest.MonkeyPatch) -> None:
+def failing_helpers(monkeypatch: pytest.MonkeyPatch) -> None:
     async def deny(*arguments: Any) -> None:
         raise HypervisorError("Could not open the lower file: Permission denied")
 
-    monkeypatch.setattr(SimulatedDisks, "merge", deny)
+    monkeypatch.setattr(SimulatedDisks, "commit_live", deny)
 
 
 async def act(bench: StandbyBench, action: VmAction) -> None:

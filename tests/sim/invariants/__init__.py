@@ -60,6 +60,7 @@ I40 filters               filter_is_removed_by_decision
 I41 admission rules       denied_vm_is_not_recorded
 I42 reverts               revert_follows_the_end_of_the_guest, no_start_overtakes_a_revert
 I43 saved memory          memory_is_resumed_once
+I44 merges                header_follows_the_flush, helper_ends_before_its_vm_leaves
 """
 
 from __future__ import annotations
@@ -76,6 +77,7 @@ from tests.sim.invariants import (
     imports,
     losses,
     memory,
+    merges,
     moves,
     next_sizes,
     overlays,
@@ -162,6 +164,8 @@ INVARIANTS: tuple[Invariant, ...] = (
     reverts.revert_follows_the_end_of_the_guest,
     reverts.no_start_overtakes_a_revert,
     memory.memory_is_resumed_once,
+    merges.header_follows_the_flush,
+    merges.helper_ends_before_its_vm_leaves,
     standbys.copy_is_the_disk,
     standbys.current_standby_can_start,
     standbys.standby_start_is_proven,

@@ -243,6 +243,18 @@ class LostWrites(Struct, frozen=True):
     complaint: str
 
 
+class EarlyHeader(Struct, frozen=True):
+    """A header skips a file whose data the lower one lacks."""
+
+    complaint: str
+
+
+class HelperOutlives(Struct, frozen=True):
+    """A VM runs or may start on another node than the helper that merges its files."""
+
+    complaint: str
+
+
 class WrongCopy(Struct, frozen=True):
     """A standby has a recorded copy that is not what its VM's disks had."""
 
@@ -314,6 +326,8 @@ SimEvent = (
     | WrongClone
     | BaseImageDeleted
     | LostWrites
+    | EarlyHeader
+    | HelperOutlives
     | WrongCopy
     | ShownCurrent
     | WrongArrival

@@ -93,7 +93,7 @@ class Replay:
         # On which nodes the state that a VM's guest has come to is whole: where it ran last, and
         # where it stands still on arrival. Empty for one that has never run.
         self.seats: dict[str, dict[str, None]] = {}
-        # Attempts that a user has paused; and those on the move, which libvirt has stand still.
+        # Attempts that a user or a pivot has paused; and those on the move, which libvirt pauses.
         self.pausable: dict[Attempts, None] = {}
         self.movable: dict[Attempts, None] = {}
         # By VM: the last revert after which a guest has run.
@@ -333,7 +333,7 @@ class Replay:
             self.stoppable[vm.id, attempt_generation(vm)] = None
         if vm.deleting:
             self.removable[vm.id, ""] = None
-        if vm.spec.power is Power.PAUSED or memory_to_write(vm.disks):
+        if vm.spec.power is Power.PAUSED or memory_to_write(vm.disks) or vm.disks.pivot:
             self.pausable[vm.id, attempt_generation(vm)] = None
         request = vm.request
         if request is not None and request.kind in (RequestKind.REBOOT, RequestKind.RESET):

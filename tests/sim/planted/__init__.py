@@ -25,6 +25,7 @@ from tests.sim.invariants import (
     guests,
     imports,
     losses,
+    merges,
     moves,
     overlays,
     rebalances,
@@ -47,6 +48,7 @@ from tests.sim.planted import (
     free_vms,
     importing,
     ledger,
+    merging,
     migrations,
     moving_disks,
     overlay_networks,
@@ -134,6 +136,7 @@ STOPPED_MOVES = replace(BACKUPS, stopped_moves=True, operations=12, duration_s=1
 CLONES = replace(BACKUPS, clones=True, operations=12, duration_s=150.0)
 CEPH = replace(BACKUPS, ceph_every=1, markers=True, operations=4, duration_s=100.0)
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
+MERGES = replace(BACKUPS, merges_every=1, operations=12, duration_s=150.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
 ROUTERS = replace(OVERLAYS, routers_every=1)
@@ -292,6 +295,18 @@ PLANTED: tuple[PlantedBug, ...] = (
         disk_moves.moved_disk_keeps_its_data,
         first=1,
         among=DISK_MOVES,
+    ),
+    PlantedBug(
+        merging.header_changes_before_the_flush,
+        merges.header_follows_the_flush,
+        first=1,
+        among=MERGES,
+    ),
+    PlantedBug(
+        merging.restart_beside_a_living_helper,
+        merges.helper_ends_before_its_vm_leaves,
+        first=1,
+        among=MERGES,
     ),
     PlantedBug(standby_starts.half_a_copy_counts, standbys.copy_is_the_disk, among=STANDBYS),
     PlantedBug(

@@ -15,6 +15,7 @@ from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import attempt_generation, disk_of_file
 from shared.model import DEFAULT_TENANT, Vm
+from shared.parts.disk_moves import DiskPivot
 from tests.sim.client import Client, use
 from tests.sim.cluster import SimCluster
 from tests.sim.components.node import SHARED_POOL
@@ -37,7 +38,7 @@ class _Seen(Struct):
 
 
 class MovedDisks:
-    """Follows each disk from its move until it migrates, or gets earlier data on purpose.
+    """Follows each disk from its move or pivot until it migrates, or gets earlier data on purpose.
 
     Later writes have higher contents.
     """
@@ -52,9 +53,9 @@ class MovedDisks:
         if isinstance(event, LostWrites):
             return
         for _, _, record in event.records if isinstance(event, Committed) else ():
-            if isinstance(record, Vm) and record.disks.move is not None:
-                key = (record.id, disk_of_file(record.disks.move.files[-1].copy))
-                self._seen.setdefault(key, _Seen(record.disks.rewound))
+            if isinstance(record, Vm) and (change := record.disks.move or record.disks.pivot):
+                name = change.new if isinstance(change, DiskPivot) else change.files[-1].copy
+                self._seen.setdefault((record.id, disk_of_file(name)), _Seen(record.disks.rewound))
         for (vm_id, disk), seen in list(self._seen.items()):
             vm = self._replay.vms.get(vm_id)
             is_over = vm is None or vm.deleting or vm.status.migration is not None

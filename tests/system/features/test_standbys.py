@@ -79,9 +79,9 @@ def test_vm_with_snapshots_outlives_both_nodes_and_gets_its_minutes_back(cell: L
     cell.lab.plug_in(first.name)
     salvaged = vm.salvaged_on(first)
     cell.trial.eventually(
-        lambda: (files_on(second), str(vm.api.vm(NAME).status.fault)),
-        lambda seen: len(seen[0]) == 2 * len(DISKS) or "disk leases" in seen[1],
-        "the copies to merge, as far as leases allow it while the guest runs",
+        lambda: files_on(second),
+        lambda files: len(files) == 2 * len(DISKS),
+        "the copies to merge while the guest runs",
     )
     novacron("standby", "set", NAME, "--every", "5s", "--on-node-loss", "restart")
     vm.write_on()

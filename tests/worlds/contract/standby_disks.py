@@ -92,4 +92,4 @@ async def shows(node: Node, name: str) -> dict[int, int]:
 def quick_simulation(node: Node) -> None:
     if isinstance(node.world, SimulatedWorld):
         fabric = node.world.state.fabric
-        fabric.times = replace(fabric.times, fetch_s=0.0, capture_s=0.02)
+        fabric.times = replace(fabric.times, fetch_s=0.0, capture_s=0.02, commit_s=0.02)

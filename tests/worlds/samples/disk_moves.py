@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shared.parts.disk_moves import DiskMove, MovedFile
+from shared.parts.disk_moves import DiskMove, DiskPivot, MovedFile, PivotRequest, PivotResult
 
 DISK_MOVE = DiskMove(
     operation="op-1",
@@ -15,3 +15,8 @@ DISK_MOVE = DiskMove(
     mib_per_s=50,
     switching=True,
 )
+PIVOT = DiskPivot(
+    disk="root", pool="default", old="a+1.qcow2", new="a+3.qcow2", change=3, is_overlay=True
+)
+PIVOT_REQUEST = PivotRequest(disk="root", change=3, is_overlay=True)
+PIVOT_RESULT = PivotResult(change=3, is_made=True)

@@ -24,7 +24,7 @@ from shared.parts.next_size import EarlierSize, NextSize, Postponed
 from shared.records import cloud_init, images
 from tests.worlds.samples.clouds import INSTANCE
 from tests.worlds.samples.containers import NEXT_IMAGE, PROGRAM
-from tests.worlds.samples.disk_moves import DISK_MOVE
+from tests.worlds.samples.disk_moves import DISK_MOVE, PIVOT, PIVOT_REQUEST, PIVOT_RESULT
 from tests.worlds.samples.history import FIGURES, VM_ID
 from tests.worlds.samples.imports import OLD_SELF
 from tests.worlds.samples.library import (
@@ -58,6 +58,7 @@ MEMORY_FILE = attachments.PoolFile(pool="fast", name="vm-a+1.memory")
 RESUME = attachments.PendingResume(snapshot="snapshot-1", change=2, generation=7, obstacle="a NIC")
 DISKS = attachments.DiskState(
     change=3,
+    pivot=PIVOT,
     files=(FILES,),
     snapshots=(
         attachments.VmSnapshot(
@@ -269,6 +270,8 @@ REPORT = protocol.VmReport(
     kept_files=("volume 'vm-1-root.qcow2' in pool 'default' stays: domain 'other' has it",),
     keeps_managed=True,
     missed_moves=(DISK_MOVE,),
+    pivot_request=PIVOT_REQUEST,
+    pivot_result=PIVOT_RESULT,
     rebooted=True,
     powered_off=True,
     departed=True,
@@ -346,6 +349,7 @@ DESIRED = protocol.Desired(
     ends_at_reboot=True,
     is_job=True,
     may_merge=True,
+    helper_merges=True,
     has_standby=True,
     resume=RESUME,
     tpm=DESIRED_TPM,

@@ -3842,6 +3842,17 @@ export interface MembershipView {
 }
 
 /**
+ * The `files` that no snapshot needs are yet to be merged, one at a time. `disk` has the one
+ * that the VM's node is merging under the running guest; empty if none is, or it is unknown.
+ */
+export interface MergeView {
+  files: number;
+  disk: string;
+  bytes_done: number;
+  bytes_total: number;
+}
+
+/**
  * `destination`: a node's id or name; by default the best node is chosen. `with_group`: VMs that
  * must run together with this one move, too, as far as that is needed. Their migrations have the
  * returned operation as their parent.
@@ -6832,8 +6843,10 @@ export interface SkipOrderInput {
 
 export type SmartVerdict = "failed" | "passed" | "unknown";
 
+/** `merge` is null unless files of deleted snapshots remain. */
 export interface SnapshotList {
   items: SnapshotView[];
+  merge: MergeView | null;
 }
 
 /**

@@ -96,7 +96,8 @@ async def _admit(context: StepContext) -> Outcome:
         raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
     waits = reason_to_wait(vm)
     # A pending disk change cannot finish on a lost node, so waiting for it would never end.
-    if (not waits or disks_change(vm)) and (why := _why_node_lost(context, vm)):
+    is_changing = disks_change(vm) or vm.disks.pivot is not None
+    if (not waits or is_changing) and (why := _why_node_lost(context, vm)):
         raise StepFailed(problem("node_lost", why, retryable=True))
     if waits:
         return await poll_again(waits)

@@ -42,7 +42,7 @@ _BY_KIND = {
     CheckKind.START: f"run novacron-agent doctor on {{node}}, and {_LOGS}",
     CheckKind.CONSOLE: f"check that {{node}} reaches every replica on TCP port 8444, and {_LOGS}",
     CheckKind.SNAPSHOT: f"check that pool {{pool}} has free space, and {_LOGS}",
-    CheckKind.MERGE: f"{_LOGS}; for 'Permission denied', see AppArmor in docs/known-faults.md",
+    CheckKind.MERGE: _LOGS,
     CheckKind.BACKUP: _VAULT,
     CheckKind.MOVE_DISK: _MOVE,
     CheckKind.MOVE_BACK: _MOVE,

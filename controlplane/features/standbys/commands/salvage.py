@@ -16,6 +16,7 @@ from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import forget_volume
 from controlplane.commands.tpm import retain_firmware
 from controlplane.commands.transaction import Author, Transaction
+from shared.derived.disk_merges import after_pivot
 from shared.derived.vm_properties import all_files, change_of_file, files_of
 from shared.journals.standby_starts import Salvage, SalvagedOn
 from shared.model import DiskSpec, Vm
@@ -131,7 +132,17 @@ def _old_disks(vm: Vm, replaced: set[tuple[str, str | None]]) -> list[_OldDisk]:
 
 
 def _states(vm: Vm) -> Iterator[tuple[tuple[DiskSpec, ...], DiskState]]:
-    """Yield the disks that the VM's node may have made, those with the newest files first."""
+    """Yield the disks that the VM's node may have made, those with the newest files first.
+
+    The old file of a pivot to a copy is the newest for as long as it exists.
+    """
+    for disks, state in _recorded_states(vm):
+        is_overlay = state.pivot is not None and state.pivot.is_overlay
+        for is_made in (is_overlay, not is_overlay):
+            yield disks, after_pivot(state, is_made=is_made)
+
+
+def _recorded_states(vm: Vm) -> Iterator[tuple[tuple[DiskSpec, ...], DiskState]]:
     before = vm.disks_before
     if before is not None and before.refused is not None:
         yield before.disks, before.refused

@@ -91,8 +91,9 @@ async def over_files_to_merge(it: Pair) -> None:
     it.disks = replace(STATE, change=3, files=files)
 
 
-async def test_files_are_merged_before_they_are_named() -> None:
+async def test_volumes_in_ceph_are_merged_before_they_are_named() -> None:
     async with with_a_snapshot() as it:
+        it.one.state.storage.ceph_pools.add("default")
         await over_files_to_merge(it)
         it.tell(SOURCE, Stage.PREPARE)
         await asyncio.sleep(2 * A_WHILE_S)
@@ -104,8 +105,9 @@ async def test_files_are_merged_before_they_are_named() -> None:
 
 
 async def test_files_that_cannot_be_merged_move_as_they_are() -> None:
-    """AppArmor may forbid it. Once their names are told, none of them changes any more."""
+    """Once their names are told, none of them changes any more."""
     async with with_a_snapshot() as it:
+        it.one.state.storage.ceph_pools.add("default")
         await over_files_to_merge(it)
         it.one.hooks.refuse["merge_files"] = HypervisorError("Permission denied")
         it.tell(SOURCE, Stage.PREPARE)

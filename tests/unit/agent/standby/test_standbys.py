@@ -185,12 +185,13 @@ async def test_captured_files_travel_on_after_the_vm_has_stopped() -> None:
 
 
 @pytest.mark.parametrize("is_refused", [False, True])
-async def test_merge_ends_a_capture_unless_it_was_refused_before(is_refused: bool) -> None:
+async def test_merge_in_ceph_ends_a_capture_unless_it_was_refused_before(is_refused: bool) -> None:
     async with running() as pair:
         node, chains = pair.source, ((ROOT, ROOT_1), (ROOT, ROOT_1, ROOT_2))
         for number, chain in enumerate(chains, start=1):
             disks = DiskState(change=number, files=(DiskFiles(disk="root", files=chain),))
             await node.wants(spec=SPEC, revision=10 + number, disks=disks, disks_change=True)
+        node.state.storage.ceph_pools.add("default")
         kind = HypervisorError if is_refused else HypervisorUnavailable
         node.hooks.refuse["merge_files"] = kind("no")
         await node.wants(spec=SPEC, revision=13, disks=disks)
@@ -412,6 +413,7 @@ async def test_vm_starts_from_a_copy_and_its_lower_files_are_merged() -> None:
         node = pair.standby
         fields = await start_from(pair, node, 2)
         assert own(3) not in node.state.pools["default"]
+        node.state.storage.ceph_pools.add("default")  # its merges need no leader
 
         for revision in (21, 22, 23):
             report = await node.wants(revision=revision, **fields)

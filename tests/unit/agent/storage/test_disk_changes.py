@@ -262,6 +262,7 @@ async def test_a_merge_has_ended_only_once_libvirt_knows(monkeypatch: pytest.Mon
             await it.driver.disks.switch_to_overlays(VM, 1, {"vda": file}, quiesced=False)
         state = DiskState(change=2, files=(DiskFiles(disk="root", files=(ROOT, NEW, NEWER)),))
         changes, wish = it.vms.disks.changes, desired(disks=state, **GIVEN)
+        it.state.storage.ceph_pools.add("default")
         before = await it.driver.disks.attached(VM, 1)
         assert not await changes.merge_unneeded(wish), "it has begun"
         assert it.hooks.acts.count("merge_files") == 1
@@ -288,6 +289,7 @@ async def test_a_file_is_not_merged_into_one_that_a_clone_needs() -> None:
         storage.pool("default")[clone.name] = 1
         storage.over["default", clone.name] = ROOT
         storage.write(new, 1, 22)
+        storage.ceph_pools.add("default")
         # The snapshot between the two files was deleted.
         state = DiskState(change=2, files=(DiskFiles(disk="root", files=(ROOT, NEW, NEWER)),))
         await it.wants(revision=11, disks=state, disks_change=True, **GIVEN)

@@ -1,4 +1,4 @@
-"""Tests the agent's merges when libvirt refuses them, and while a VM is stopped."""
+"""Tests the agent's merges in Ceph, and while a VM is stopped."""
 
 from __future__ import annotations
 
@@ -6,87 +6,37 @@ import asyncio
 from typing import Any
 
 import pytest
-from msgspec.structs import replace
 
 from agent.files.stopped_vms import StoppedVmFiles
 from agent.hypervisor.disk_plan import Merge, PoolVolumes
+from agent.hypervisor.disks import TOO_SMALL
 from agent.storage.interrupted_merges import skipped_files
 from agent.storage.stopped_merges import RETRY_S, START_WAIT_S
-from shared.derived.vm_properties import volume_name
 from shared.errors import DiskLocked, HypervisorError, PoolAtWork
 from shared.messages.file_orders import InspectFiles
 from shared.messages.protocol import Intent
-from shared.model import DiskSpec, ObservedPower
-from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
+from shared.model import ObservedPower
 from tests.worlds.agent.agent_world import VM, Node, node
-from tests.worlds.core.world import BORN, spec
+from tests.worlds.agent.merges import RUNS, A, B, C, D, E, file, merge_slowly, recorded, run_on
 
 pytestmark = pytest.mark.virtual_clock
 
-A = volume_name(VM, "root")
-B, C, D, E = (A.replace(".qcow2", f"+{number}.qcow2") for number in range(1, 5))
-RUNS: dict[str, Any] = {"spec": spec(disks=(DiskSpec(name="root", size_gib=1),)), "has_run": True}
 STOPPED = RUNS | {"intent": Intent.STOP, "permitted": False, "may_merge": True}
-DENIED = HypervisorError("'block-commit': Could not open '/pool/a.qcow2': Permission denied")
 LEASED = DiskLocked("locked by another node: Lockspace resource '/pool/a.qcow2' is locked")
 
 
-def file(name: str) -> PoolFile:
-    return PoolFile(pool="default", name=name)
-
-
-def recorded(*files: str, snapshot: tuple[str, ...] = (), **more: Any) -> DiskState:
-    saved = (DiskFiles(disk="root", files=snapshot),)
-    snapshots = (VmSnapshot(id="s-1", name="s", created_at=BORN, files=saved),) if snapshot else ()
-    now = (DiskFiles(disk="root", files=files),)
-    return DiskState(**{"change": 3, "files": now, "snapshots": snapshots} | more)
-
-
-async def run_on(it: Node, *overlays: str) -> dict[int, int]:
-    """Start a guest that writes to each of its files, and return what it sees in the end."""
-    await it.wants(**RUNS | {"has_run": False})
-    for number, name in enumerate((A, *overlays), start=1):
-        if name != A:
-            await it.driver.disks.switch_to_overlays(VM, 1, {"vda": file(name)}, quiesced=False)
-        for block in (0, number, number + 10):
-            it.state.storage.write(file(name), block, number)
-    return it.state.storage.read(file(name))
-
-
-def merge_slowly(it: Node, duration_s: float) -> None:
-    it.state.fabric.times = replace(it.state.fabric.times, capture_s=duration_s)
-
-
-async def test_denied_merge_is_tried_once_in_a_run_and_its_fault_stays() -> None:
-    async with node() as it:
-        await run_on(it, B, C, D)
-        it.hooks.refuse["merge_files"] = DENIED
-        await it.wants(revision=11, disks=recorded(A, B, C, D), **RUNS)
-        it.hooks.refuse["merge_files"] = LEASED
-        await asyncio.sleep(300)
-        report = it.reports[-1]
-        assert it.hooks.acts.count("merge_files") == 1
-        assert report.power is ObservedPower.RUNNING
-        assert report.fault is not None
-        for text in ("still use 2.0 GiB", "Permission denied", "AppArmor", "Stop the VM"):
-            assert text in report.fault.detail
-        it.hooks.refuse.clear()
-        it.state.guest_crashes(VM)
-        report = await it.wants(revision=12, generation=2, disks=recorded(A, B, C, D), **RUNS)
-        assert (report.fault, report.merged_files) == (None, (file(B),))
-
-
-async def test_retained_lease_blocks_only_merges_into_its_file(
+async def test_outgrown_rbd_image_blocks_only_merges_into_itself(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
     async with node() as it:
         await run_on(it, B, C, D)
+        it.state.storage.ceph_pools.add("default")
         merge, asked = it.driver.disks.merge, list[str]()
 
         async def refuse_lowest(name: str, generation: int, wanted: Merge) -> None:
             asked.append(wanted.lower)
             if wanted.lower == A:
-                raise LEASED
+                raise HypervisorError(TOO_SMALL)
             await merge(name, generation, wanted)
 
         monkeypatch.setattr(it.driver.disks, "merge", refuse_lowest)
@@ -94,14 +44,13 @@ async def test_retained_lease_blocks_only_merges_into_its_file(
         assert report.merged_files == (file(C),)
         report = await it.wants(revision=12, disks=recorded(A, B, D), **RUNS)
         assert asked == [A, B]
-        assert report.fault is not None
-        assert "disk leases" in report.fault.detail
-        assert "another node" not in report.fault.detail
+        assert "Stop the VM" in str(report.fault)
 
 
-async def test_other_failures_of_a_live_merge_are_tried_again() -> None:
+async def test_other_failures_of_a_merge_in_ceph_are_tried_again() -> None:
     async with node() as it:
         await run_on(it, B, C)
+        it.state.storage.ceph_pools.add("default")
         it.hooks.refuse["merge_files"] = HypervisorError("No space left on device")
         report = await it.wants(revision=11, disks=recorded(A, B, C), **RUNS)
         assert report.fault is not None
@@ -181,7 +130,6 @@ async def test_start_ends_a_merge_that_takes_too_long() -> None:
         data, disks = await run_on(it, B, C), recorded(A, B, C)
         merge_slowly(it, 3 * START_WAIT_S)
         await it.wants(revision=11, disks=disks, **STOPPED)
-        it.hooks.refuse["merge_files"] = DENIED
         await it.wants(revision=12, generation=2, may_merge=True, disks=disks, **RUNS)
         await asyncio.sleep(START_WAIT_S)
         assert it.power() is ObservedPower.RUNNING
@@ -272,6 +220,7 @@ async def test_merge_whose_qemu_died_at_its_end_loses_no_data(
         data = await die_as_merge_ends(it, *overlays)
         if is_new_agent:
             await it.start_agent()
+        it.state.storage.ceph_pools.add("default")
         await it.wants(revision=11, disks=recorded(A, *overlays), **then)
         await asyncio.sleep(100)
         assert it.state.storage.read(file(overlays[-1])) == data
@@ -339,6 +288,7 @@ def test_only_a_file_that_still_hides_the_merge_is_skipped(
 async def test_guest_starts_while_its_record_still_names_a_merged_and_deleted_file() -> None:
     async with node() as it:
         data, disks = await run_on(it, B, C), recorded(A, B, C)
+        await it.driver.disks.merge(VM, 1, Merge("vda", B, A))  # as an agent of 0.7 has begun it
         await it.wants(revision=11, disks=disks, **RUNS)
         assert B not in await it.driver.volumes("default")
         it.state.guest_crashes(VM)

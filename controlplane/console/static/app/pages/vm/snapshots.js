@@ -11,12 +11,22 @@ import { ask, openDialog } from "../../parts/overlay.js";
 import { Ago, Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
 import { FormDialog } from "./form_dialog.js";
+import { MergeBand } from "./merge.js";
 
-/** @import { SnapshotView, VmView } from "../../api" */
+/** @import { SnapshotList, SnapshotView, VmView } from "../../api" */
 
 /** @param {{vm: VmView}} props */
 export function SnapshotsTab({ vm }) {
-  const { data, problem, reload } = useRead(`/vms/${vm.id}/snapshots`, [vm]);
+  const reading = useRead(`/vms/${vm.id}/snapshots`, [vm]);
+  const merge = reading.data?.merge;
+  return [
+    merge && h(MergeBand, { key: "merge", merge, reload: reading.reload }),
+    h(Snapshots, { key: "list", vm, ...reading }),
+  ];
+}
+
+/** @param {{vm: VmView} & import("../../core/read.js").Reading<SnapshotList>} props */
+function Snapshots({ vm, data, problem, reload }) {
   const not = vm.adoption
     ? "adopted VM: take snapshots with virsh on its node"
     : forbidden("vms:write");

@@ -1,0 +1,275 @@
+"""Moves a running guest to a new top file for a merge, and finds out whether that has happened.
+
+A *pivot* continues the guest in a shallow copy of its top file, which makes libvirt open the
+backing chain again. A large top file first gets a new overlay, so that the copy is small. For
+either, the agent asks the leader, which names the new file in the record (``DiskState.pivot``).
+That blocks no operation: the agent gives the pivot up for any other work, and reports the result,
+with which the leader updates all backing chains.
+
+Invariant: the guest is paused for the switch, and the old file is deleted before it resumes. So any
+node can tell from the files which one has the latest data (decision 86). A pivot begins only on
+this process's own request, hence at most once. Runs under the VM's lock.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+from collections.abc import Collection
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from agent.disk_precedence import Precedence
+from agent.fence import Fence, PivotFacts
+from agent.hypervisor.disk_plan import CopyMode, PoolVolumes, wanted_disks
+from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.port import Caution, Hypervisor
+from agent.hypervisor.restores import DiskRestores
+from agent.storage.disk_copy import check_merge_space
+from agent.storage.disk_following import SWITCH_BYTES_MAX
+from shared.derived.disk_merges import after_pivot
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import all_files, disk_of_file
+from shared.errors import DiskMissing, HypervisorError, PoolSilent
+from shared.messages.protocol import Desired, Intent
+from shared.model import ObservedPower
+from shared.parts.attachments import PoolFile
+from shared.parts.disk_moves import DiskPivot, PivotRequest, PivotResult
+from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+log = logging.getLogger(__name__)
+
+# A small copy that takes longer is outrun by the guest. The next one makes its writes wait.
+COPY_LIMIT_S = 30.0 * TIMEOUT_FACTOR
+
+_POWERS = {Intent.RUN: ObservedPower.RUNNING, Intent.PAUSE: ObservedPower.PAUSED}
+
+
+class _Plan(Struct, kw_only=True):
+    """A requested pivot; ``below`` is its copy's backing file, and ``until_s`` set once begun."""
+
+    request: PivotRequest
+    generation: int
+    target: str
+    below: str
+    until_s: float | None = None
+
+
+class Pivots:
+    def __init__(
+        self,
+        hypervisor: Hypervisor,
+        disks: GuestDisks,
+        restores: DiskRestores,
+        fence: Fence,
+        precedence: Precedence,
+    ) -> None:
+        self._hypervisor = hypervisor
+        self._disks = disks
+        self._restores = restores
+        self._fence = fence
+        self._precedence = precedence
+        self._plans: dict[str, _Plan] = {}
+        self._outrun: set[str] = set()
+        # By VM: why its last pivot failed, or cannot be concluded.
+        self.errors: dict[str, HypervisorError] = {}
+
+    def forget(self, vm_id: str) -> None:
+        self.withdraw(vm_id)
+        self._outrun.discard(vm_id)
+        self.errors.pop(vm_id, None)
+
+    async def ask(self, desired: Desired, request: PivotRequest, target: str, below: str) -> None:
+        """Put a request into the VM's next reports, unless the guest or its files are not ready."""
+        facts = self._fence.facts(desired.vm_id).pivot
+        if (facts is None or facts.is_clean) and await self._is_as_desired(desired):
+            self._plans[desired.vm_id] = _Plan(
+                request=request, generation=desired.generation, target=target, below=below
+            )
+
+    def withdraw(self, vm_id: str) -> None:
+        self._plans.pop(vm_id, None)
+
+    def request(self, vm_id: str) -> PivotRequest | None:
+        plan = self._plans.get(vm_id)
+        return None if plan is None else plan.request
+
+    def result(self, vm_id: str) -> PivotResult | None:
+        facts = self._fence.facts(vm_id).pivot
+        if facts is None or facts.is_made is None:
+            return None
+        return PivotResult(change=facts.pivot.change, is_made=facts.is_made)
+
+    def is_open(self, desired: Desired) -> bool:
+        """Return whether another reader could still be wrong about a disk's top file."""
+        facts = self._fence.facts(desired.vm_id).pivot
+        return desired.disks.pivot is not None or (facts is not None and facts.is_made is None)
+
+    def check_concluded(self, desired: Desired) -> None:
+        """Raise PoolSilent if the guest must not start or resume, nor its files be touched."""
+        if self.is_open(desired):
+            why = self.errors.get(desired.vm_id, "it is in progress")
+            raise PoolSilent(f"the last step of a merge of its disk files has not ended: {why}")
+
+    async def settle(self, desired: Desired) -> Desired:
+        """Advance or conclude a VM's pivot; return its desired state as the leader will update it.
+
+        Never fails, so that the guest can be stopped: the pivot then stays open.
+        """
+        vm_id, pivot = desired.vm_id, desired.disks.pivot
+        facts = self._fence.facts(vm_id).pivot
+        if desired.intent in (Intent.LEAVE, Intent.RECEIVE):
+            return desired  # the files are another node's
+        try:
+            if facts is not None and not facts.is_clean and facts.pivot != pivot:
+                await self._conclude(desired, facts.pivot)
+            if pivot is None or await self._advance(desired, pivot):
+                return desired
+            is_made = await self._conclude(desired, pivot)
+        except HypervisorError as error:
+            log.warning("%s: the pivot of its disk cannot be concluded: %s", desired.name, error)
+            self.errors[vm_id] = error
+            return desired
+        return replace(desired, disks=after_pivot(desired.disks, is_made=is_made))
+
+    async def _advance(self, desired: Desired, pivot: DiskPivot) -> bool:
+        """Take the next steps; return True while the copy runs, and False to conclude."""
+        vm_id = desired.vm_id
+        plan = self._plans.pop(vm_id, None)
+        asked = PivotRequest(disk=pivot.disk, change=pivot.change - 1, is_overlay=pivot.is_overlay)
+        if plan is None or (plan.request, plan.generation) != (asked, desired.generation):
+            return False
+        is_wanted = desired.may_merge and desired.disks.change == pivot.change
+        if not is_wanted or self._precedence.other_activity(vm_id):
+            return False
+        if not await self._is_as_desired(desired):
+            return False
+        try:
+            if plan.until_s is None:
+                await self._begin(desired, pivot, plan)
+            if pivot.is_overlay:
+                return False
+            if not await self._is_ready(desired, pivot, plan):
+                self._plans[vm_id] = plan
+                return True
+        except HypervisorError as error:
+            self.errors[vm_id] = error
+            return False
+        await self._switch(desired, pivot, plan.target)
+        return False
+
+    async def _begin(self, desired: Desired, pivot: DiskPivot, plan: _Plan) -> None:
+        name, generation = desired.domain_name, desired.generation
+        new = PoolFile(pool=pivot.pool, name=pivot.new)
+        await self._fence.record_pivot(desired.vm_id, PivotFacts(pivot=pivot))
+        log.info("%s: disk %s continues in %s, for a merge", desired.name, pivot.disk, pivot.new)
+        plan.until_s = asyncio.get_running_loop().time() + COPY_LIMIT_S
+        if pivot.is_overlay:
+            await self._disks.switch_to_overlays(
+                name, generation, {plan.target: new}, quiesced=False
+            )
+            return
+        mode = CopyMode(shallow=True, below=plan.below, synchronous=desired.vm_id in self._outrun)
+        await self._disks.begin_copy(name, generation, plan.target, new, mode)
+
+    async def _is_ready(self, desired: Desired, pivot: DiskPivot, plan: _Plan) -> bool:
+        copy = await self._disks.copy_of(desired.domain_name, desired.generation, plan.target)
+        if copy is None or copy.file != pivot.new:
+            raise HypervisorError(
+                f"QEMU aborted the copy of {pivot.old!r}: check whether pool {pivot.pool!r} is "
+                "full or has errors, and read QEMU's log"
+            )
+        if copy.has_all and copy.total_bytes - copy.done_bytes <= SWITCH_BYTES_MAX:
+            return True
+        await check_merge_space(self._restores, pivot.pool)
+        is_late = asyncio.get_running_loop().time() > (plan.until_s or 0.0)
+        if is_late and desired.vm_id not in self._outrun:
+            self._outrun.add(desired.vm_id)
+            raise HypervisorError(f"the guest writes to {pivot.old!r} faster than it is copied")
+        return False
+
+    async def _switch(self, desired: Desired, pivot: DiskPivot, target: str) -> None:
+        """Switch to the copy. After a failure, the reconciler resumes the guest once it may."""
+        name, generation = desired.domain_name, desired.generation
+        await self._disks.content(pivot.pool)  # so that libvirt need not list it during the pause
+        await self._hypervisor.pause(name, generation)
+        domain = await self._hypervisor.domain(name)
+        try:
+            if domain is not None and domain.power is ObservedPower.PAUSED:
+                await self._disks.switch_to_copy(name, generation, target)
+        except HypervisorError as error:
+            self.errors[desired.vm_id] = error
+        if await self._decide(desired, pivot):
+            await self._delete_old(pivot)
+            self._outrun.discard(desired.vm_id)
+        if desired.intent is Intent.RUN:
+            await self._hypervisor.resume(name, generation)
+
+    async def _conclude(self, desired: Desired, pivot: DiskPivot) -> bool:
+        """Delete the file that is not needed; return whether the pivot was made."""
+        is_made = await self._decide(desired, pivot)
+        done = PivotFacts(pivot=pivot, is_made=is_made, is_clean=True)
+        if self._fence.facts(desired.vm_id).pivot == done:
+            return is_made
+        old, new = (PoolFile(pool=pivot.pool, name=name) for name in (pivot.old, pivot.new))
+        if is_made:
+            await self._disks.redefine(desired.domain_name, (old,), new)
+            if not pivot.is_overlay and pivot.new in await self._hypervisor.volumes(pivot.pool):
+                await self._delete_old(pivot)
+        elif new not in all_files(desired.vm_id, desired.spec, desired.disks):
+            await self._hypervisor.delete_unused((new,), Caution.KNOWN)
+        await self._fence.record_pivot(desired.vm_id, done)
+        return is_made
+
+    async def _delete_old(self, pivot: DiskPivot) -> None:
+        await self._hypervisor.delete_volume(pivot.pool, pivot.old)
+
+    async def _decide(self, desired: Desired, pivot: DiskPivot) -> bool:
+        """End a pivot, and persist whether it was made; the answer never changes."""
+        facts = self._fence.facts(desired.vm_id).pivot
+        if facts is not None and facts.pivot == pivot and facts.is_made is not None:
+            return facts.is_made
+        domain = await self._hypervisor.domain(desired.domain_name)
+        if domain is not None and domain.power in RUNNING_POWERS:
+            is_made = await self._end_copy(domain.name, domain.generation, pivot)
+        else:
+            wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
+            seen = (await self._disks.definitions(desired.domain_name, wanted)).persistent
+            layers = [disk.layers[-1] for disk in (seen.disks if seen else ()) if disk.layers]
+            defined = [layer.file.name for layer in layers if layer.file is not None]
+            volumes = await self._disks.content(pivot.pool)
+            is_lost = all(disk_of_file(n) != disk_of_file(pivot.old) for n in volumes.sizes_bytes)
+            if is_lost and desired.intent is not Intent.REMOVE:
+                raise DiskMissing(f"pool {pivot.pool!r} has no file of disk {pivot.disk!r} here")
+            is_made = was_made(pivot, volumes, defined)
+        await self._fence.record_pivot(desired.vm_id, PivotFacts(pivot=pivot, is_made=is_made))
+        return is_made
+
+    async def _end_copy(self, name: str, generation: int, pivot: DiskPivot) -> bool:
+        """End a pivot's copy, to which libvirt may yet switch; return whether the guest has it."""
+        for disk in await self._disks.attached(name, generation):
+            if disk.files[-1] == pivot.old and not pivot.is_overlay:
+                copy = await self._disks.copy_of(name, generation, disk.target)
+                if copy is not None and copy.file == pivot.new:
+                    await self._disks.end_copy(name, generation, disk.target)
+        # The first reading has waited for a call that libvirt was executing, but may predate it.
+        return any(pivot.new in disk.files for disk in await self._disks.attached(name, generation))
+
+    async def _is_as_desired(self, desired: Desired) -> bool:
+        domain = await self._hypervisor.domain(desired.domain_name)
+        wanted = (_POWERS.get(desired.intent), desired.generation)
+        return domain is not None and (domain.power, domain.generation) == wanted
+
+
+def was_made(pivot: DiskPivot, volumes: PoolVolumes, defined: Collection[str]) -> bool:
+    """Return whether a stopped VM continues in a pivot's new file.
+
+    ``defined`` are the top files in this node's definition of the domain. An overlay counts once it
+    has its backing file: it is blank unless the guest has written to it.
+    """
+    if pivot.new not in volumes.sizes_bytes:
+        return False
+    if pivot.is_overlay:
+        return pivot.new in volumes.below
+    return pivot.old not in volumes.sizes_bytes or pivot.new in defined

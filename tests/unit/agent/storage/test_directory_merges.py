@@ -1,0 +1,208 @@
+"""Tests the agent's merges under a running guest: helpers, pivots, and what each may delete."""
+
+from __future__ import annotations
+
+import asyncio
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from agent.hypervisor.disk_plan import PoolVolumes
+from agent.storage.pivots import COPY_LIMIT_S, was_made
+from shared.errors import HypervisorError
+from shared.messages.protocol import Intent, VmReport
+from shared.model import ObservedPower
+from shared.parts.attachments import DiskState
+from shared.parts.disk_moves import DiskPivot, PivotRequest, PivotResult
+from tests.worlds.agent.agent_world import VM, Node, node
+from tests.worlds.agent.merges import RUNS, A, B, C, D, E, file, merge_slowly, recorded, run_on
+
+pytestmark = pytest.mark.virtual_clock
+
+LIVE = RUNS | {"may_merge": True, "helper_merges": True}
+# Snapshots end in B and in C, so only B is merged.
+CHAIN = recorded(A, B, C, D, snapshot=(A, B, C))
+CHAIN = replace(CHAIN, snapshots=recorded(snapshot=(A, B)).snapshots + CHAIN.snapshots)
+PIVOT = DiskPivot(disk="root", pool="default", old=D, new=E, change=4)
+GRANTED = replace(CHAIN, change=4, pivot=PIVOT)
+
+
+async def await_request(it: Node) -> dict[int, int]:
+    """Have B committed and bypassed; return what the guest sees."""
+    data = await run_on(it, B, C, D)
+    report = await it.wants(revision=11, disks=CHAIN, **LIVE)
+    assert report.pivot_request == PivotRequest(disk="root", change=3)
+    assert it.state.storage.chain(file(D)) == (A, C, D)
+    return data
+
+
+async def grant(it: Node, disks: DiskState = GRANTED, revision: int = 12, **more: Any) -> VmReport:
+    await it.wants(revision=revision, disks=disks, **LIVE | more)
+    return await it.later()
+
+
+def seen(it: Node) -> dict[int, int]:
+    return it.state.storage.read(it.state.domains[VM].disks["vda"])
+
+
+async def test_pivot_deletes_the_old_top_file_before_the_guest_resumes() -> None:
+    async with node() as it:
+        data = await await_request(it)
+        it.hooks.acts.clear()
+        report = await grant(it)
+        steps = ("pause", "switch_to_copy", "delete_volume", "resume")
+        assert tuple(act for act in it.hooks.acts if act in steps)[:4] == steps
+        assert report.pivot_result == PivotResult(change=4, is_made=True)
+        assert (report.power, report.merged_files) == (ObservedPower.RUNNING, (file(B),))
+        assert (set(await it.driver.volumes("default")), seen(it)) == ({A, C, E}, data)
+
+
+async def test_guest_stays_paused_until_its_old_file_is_deleted_or_the_record_is_updated() -> None:
+    async with node() as it:
+        await await_request(it)
+        it.hooks.refuse["delete_volume"] = HypervisorError("Input/output error")
+        report = await grant(it)
+        assert it.power() is ObservedPower.PAUSED
+        assert report.pivot_result == PivotResult(change=4, is_made=True)
+        await grant(it, recorded(A, B, C, E, snapshot=(A, B, C), change=4), 13)
+        assert it.power() is ObservedPower.RUNNING
+        it.hooks.refuse.clear()
+        await asyncio.sleep(60)
+        assert set(await it.driver.volumes("default")) == {A, C, E}
+
+
+@pytest.mark.parametrize("call", ["begin_copy", "pause", "switch_to_copy", "delete_volume"])
+@pytest.mark.parametrize("has_crashed", [False, True])
+async def test_new_agent_concludes_a_pivot(call: str, has_crashed: bool) -> None:
+    async with node() as it:
+        data = await await_request(it)
+        it.hooks.hold_after[call] = asyncio.Event()
+        await grant(it)
+        await it.stop_agent()
+        it.hooks.hold_after.clear()
+        if has_crashed:
+            it.state.guest_crashes(VM)
+        await it.start_agent()
+        report = await grant(it, generation=1 + has_crashed, may_merge=False)
+        is_made = call in ("switch_to_copy", "delete_volume")
+        assert report.pivot_result == PivotResult(change=4, is_made=is_made)
+        assert (it.power(), seen(it)) == (ObservedPower.RUNNING, data)
+        assert {D, E} & set(await it.driver.volumes("default")) == {E if is_made else D}
+
+
+@pytest.mark.parametrize(
+    ("is_overlay", "below", "defined", "expected"),
+    [
+        (False, {D: C}, D, False),
+        (False, {D: C, E: C}, D, False),
+        (False, {D: C, E: C}, "", False),
+        (False, {D: C, E: C}, E, True),
+        (False, {E: C}, D, True),
+        (False, {E: C}, "", True),
+        # Another node has continued in the old file, and deleted the copy.
+        (False, {D: C}, E, False),
+        (True, {D: C}, D, False),
+        (True, {D: C, E: ""}, D, False),
+        (True, {D: C, E: D}, "", True),
+    ],
+)
+def test_files_tell_whether_a_stopped_vm_has_pivoted(
+    is_overlay: bool, below: dict[str, str], defined: str, expected: bool
+) -> None:
+    volumes = PoolVolumes(
+        sizes_bytes=dict.fromkeys(below, 1),
+        allocated_bytes={},
+        below={name: lower for name, lower in below.items() if lower},
+    )
+    assert was_made(replace(PIVOT, is_overlay=is_overlay), volumes, [defined]) is expected
+
+
+async def test_pool_without_the_disks_files_decides_nothing() -> None:
+    async with node() as it:
+        report = await grant(it, intent=Intent.STOP, permitted=False)
+        assert report.pivot_result is None
+
+
+async def test_pivot_is_given_up_for_a_guest_that_outruns_its_copy() -> None:
+    async with node() as it:
+        await await_request(it)
+        it.state.fabric.times = replace(it.state.fabric.times, fetch_s=10 * COPY_LIMIT_S)
+        await grant(it)
+        await asyncio.sleep(COPY_LIMIT_S)
+        report = it.reports[-1]
+        assert report.pivot_result == PivotResult(change=4, is_made=False)
+        assert "faster than it is copied" in str(report.fault)
+        assert E not in await it.driver.volumes("default")
+
+
+async def test_restored_record_learns_of_a_pivot() -> None:
+    async with node() as it:
+        await await_request(it)
+        await grant(it)
+        (missed,) = (await grant(it, CHAIN, 13)).missed_moves
+        assert missed.names == {D: E}
+
+
+async def test_new_agent_trusts_no_header_and_commits_again() -> None:
+    async with node() as it:
+        await await_request(it)
+        await it.start_agent()
+        merge_slowly(it, 100)
+        report = await it.wants(revision=11, disks=CHAIN, **LIVE)
+        assert it.state.storage.chain(file(D)) == (A, B, C, D)
+        assert (report.pivot_request, VM in it.state.storage.helpers) == (None, True)
+
+
+async def test_end_of_a_guest_is_not_reported_while_its_helper_may_live() -> None:
+    async with node() as it:
+        await run_on(it, B, C, D)
+        merge_slowly(it, 1000)
+        await it.wants(revision=11, disks=CHAIN, **LIVE)
+        it.hooks.refuse["end_live_merge"] = HypervisorError("Failed to terminate process")
+        await it.wants(revision=12, disks=CHAIN, **LIVE | {"intent": Intent.STOP})
+        await asyncio.sleep(100)
+        assert (it.power(), it.reports[-1].power) == (ObservedPower.STOPPED, ObservedPower.RUNNING)
+        (listed,), _ = await it.agent.list_domains()
+        assert listed.power is ObservedPower.UNKNOWN
+        it.hooks.refuse.clear()
+        await asyncio.sleep(10)
+        assert (it.reports[-1].power, it.state.storage.helpers) == (ObservedPower.STOPPED, {})
+
+
+@pytest.mark.parametrize(
+    ("cause", "words"),
+    [
+        ("upgrade", "finalize-upgrade"),
+        ("failure", "Input/output error"),
+        ("full", "too little for a merge"),
+        (A, "'clone.qcow2' is an overlay"),
+        (D, "'clone.qcow2' is an overlay"),
+    ],
+)
+async def test_merge_that_cannot_proceed_is_reported_with_its_cause(
+    cause: str, words: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with node() as it:
+        await run_on(it, B, C, D)
+        storage, lower = it.state.storage, it.state.storage.read(file(A))
+        if cause == "failure":
+            it.hooks.refuse["begin_live_merge"] = HypervisorError("Input/output error")
+        elif cause == "full":
+            monkeypatch.setattr(it.state, "free_bytes", lambda pool: 0)
+        elif cause != "upgrade":
+            storage.pool("default")["clone.qcow2"] = 1
+            storage.over["default", "clone.qcow2"] = cause
+        allowed = LIVE | {"helper_merges": cause != "upgrade"}
+        report = await it.wants(revision=11, disks=CHAIN, **allowed)
+        assert words in str(report.fault)
+        assert "still use 1.0 GiB" in str(report.fault)
+        assert (storage.read(file(A)), "merge_files" in it.hooks.acts) == (lower, False)
+
+        monkeypatch.undo()
+        it.hooks.refuse.clear()
+        storage.delete_volume("default", "clone.qcow2")
+        await it.wants(revision=12, disks=CHAIN, **LIVE)
+        await asyncio.sleep(100)
+        assert it.reports[-1].fault is None
+        assert it.reports[-1].pivot_request is not None
