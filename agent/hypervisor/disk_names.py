@@ -22,4 +22,5 @@ def ceph_directory(pool: str) -> str:
 
 def merge_guard(domain_name: str) -> str:
     """Return the name of the file that a domain's merge helper locks in a shared pool."""
-    return f"novacron-merge-{domain_name}.guard"
+    # AppArmor lets libvirt's virt-aa-helper read only files with the extension of a disk image.
+    return f"novacron-merge-{domain_name}.guard.img"

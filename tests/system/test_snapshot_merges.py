@@ -82,7 +82,7 @@ class Rotation:
         assert all(blocks in shown for blocks in self.saved.values())
         assert len(self.vm.files(self.vm.id)) == 2 * len(self.chain())
         assert self.vm.api.vm(NAME).status.fault is None
-        assert not list(SHARED_POOL_DIR.glob("*.guard"))
+        assert not list(SHARED_POOL_DIR.glob("*.guard.img"))
 
 
 @pytest.fixture(scope="module")
