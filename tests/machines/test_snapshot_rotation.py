@@ -12,11 +12,12 @@ from lxml import etree
 from controlplane.cli.core.client import path_of
 from sdk.views.vm import SnapshotList
 from tests.machines.cluster import BACKUP_TARGET, IMAGE, Cluster, files_of
-from tests.machines.emulator import M2, wait_for
+from tests.machines.emulator import M2, NODES, wait_for
 from tests.machines.guests import COMPARED_MIB, IMAGE_MIB, Guest
 
 pytestmark = pytest.mark.machines
 
+OVN_UNITS = "'novacron-ovn-*' ovn-host ovn-controller openvswitch-switch ovs-vswitchd"
 KEEP = 3
 POOLS = ("default", "shared")
 # Besides the snapshots' files: the one that the guest writes to, and one that waits below it.
@@ -26,6 +27,9 @@ FILES_MAX = KEEP + 2
 def test_snapshots_rotate_while_the_guest_writes(
     cluster: Cluster, pytestconfig: pytest.Config
 ) -> None:
+    # Their polling takes half of an emulated CPU, which AppArmor's parser needs.
+    for machine in NODES:
+        machine.run(f"systemctl stop {OVN_UNITS}")
     disks = f"--image {IMAGE} --disk root=1 --disk data=1@shared --cdrom {IMAGE}"
     guest = cluster.create_guest("db", M2, disks)
     boot_id = guest.boot_id()
@@ -56,6 +60,8 @@ def test_snapshots_rotate_while_the_guest_writes(
     name, checksums = kept[0]
     cluster.novacron(f"vm snapshot revert db {name} --restart --yes")
     assert cluster.guest("db").checksums() == checksums
+    for machine in NODES:
+        machine.run(f"systemctl start --all {OVN_UNITS}")
 
 
 def is_merged(cluster: Cluster, guest: Guest) -> bool:
