@@ -105,6 +105,7 @@ USER = User(
     id="user-a", name="a", created_at=NOW, updated_at=NOW, roles={"tenant-a": Role.OPERATOR}
 )
 BACKED_UP = replace(VM, status=replace(VM.status, backup=BackupClaim(operation="op-a")))
+HELD = replace(VM, status=replace(VM.status, backup=BackupClaim(operation="op-a", reverts=True)))
 RUNS = Started("a", "boot-1", "vm-a", 1)
 
 
@@ -239,6 +240,14 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "nothing_acknowledged_is_lost": ((Acknowledged("op-a", "vm-a"),), gone(3, VM)),
     "base_image_outlives_its_disks": ((), BaseImageDeleted("image-1", ("vm-1-root.qcow2",))),
     "memory_is_resumed_once": ((MemoryResumed("vm-a", True),), MemoryResumed("vm-a", True)),
+    "revert_follows_the_end_of_the_guest": (
+        (RUNS, commit(3, with_attempt(AttemptState.RUNNING))),
+        commit(4, replace(OPERATION, id="op-b", kind="vm.revert", target="vm-a")),
+    ),
+    "no_start_overtakes_a_revert": (
+        (commit(3, HELD),),
+        commit(4, replace(HELD, status=replace(HELD.status, generation=2))),
+    ),
     "clone_is_its_original": ((), WrongClone("disk root differs")),
     "moved_disk_keeps_its_data": ((), LostWrites("disk root lacks a block")),
     "header_follows_the_flush": ((), EarlyHeader("a file lacks a block")),
