@@ -23,7 +23,7 @@ from agent.storage.disk_moves import DiskMoves
 from agent.storage.image_cache import ImageCopies
 from agent.storage.stopped_merges import StoppedMerges
 from shared.derived.problems import problem
-from shared.derived.snapshot_memory import is_memory_file, memory_files, memory_to_write
+from shared.derived.snapshot_memory import memory_to_write, own_memory_files
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
     files_of,
@@ -107,7 +107,7 @@ class Disks:
         if desired.vm_id in self._copying or not await self._create_from_images(desired):
             return False
         memory = memory_to_write(desired.disks)
-        if memory is not None and memory.generation == desired.generation:
+        if memory and memory.generation == desired.generation and self.changes.is_pending(desired):
             # Its guest has rebooted, and may have written more before it gets the overlays.
             await self._hypervisor.delete_volume(memory.file.pool, memory.file.name)
         await self.changes.prepare(desired)
@@ -195,12 +195,12 @@ class Disks:
             # A volume that stays is recorded from now on as the last change left it.
             await self.changes.apply(desired, runs=False)
         owned = own_files(desired.vm_id, desired.spec, desired.disks)
-        memory = [file for file in desired.disks.discarded if is_memory_file(file.name)]
+        memory = own_memory_files(desired.disks)
         caution = Caution.ALL_POOLS if desired.adopted else Caution.POSSIBLE
         retained = await self._hypervisor.delete_unused(
             owned.difference(memory), caution, vm_id=desired.vm_id
         )
-        if memory := [*memory, *memory_files(desired.disks)]:
+        if memory:
             retained += await self.changes.memory.delete(memory)
         if not desired.has_run:
             for _, disk in _disks_from_images(desired):

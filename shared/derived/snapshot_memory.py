@@ -34,6 +34,11 @@ def memory_files(state: DiskState) -> tuple[PoolFile, ...]:
     return tuple(memory.file for memory in memories(state))
 
 
+def own_memory_files(state: DiskState) -> tuple[PoolFile, ...]:
+    """Return the memory files of the snapshots, and those that are yet to be deleted."""
+    return (*memory_files(state), *(file for file in state.discarded if is_memory_file(file.name)))
+
+
 def local_memory_files(state: DiskState, shared: Collection[str] = ()) -> tuple[PoolFile, ...]:
     """Return the memory files that only one node has, except those in the pools ``shared``."""
     return tuple(m.file for m in memories(state) if m.node and m.file.pool not in shared)
@@ -98,6 +103,28 @@ def without_lost_memory(vm: Vm) -> Vm:
         disks=with_memories(state, lambda memory: None if memory in lost else memory),
         status=replace(vm.status, leftovers=leftovers),
     )
+
+
+def with_outdated_memory(before: DiskState, after: DiskState) -> DiskState:
+    """Return the state after a merge, with the memory marked whose disks have got later data.
+
+    A file that has left a chain was committed into the next lower one that is still there.
+    """
+    present = {chain.disk: chain.files for chain in after.files}
+    commits = []
+    for chain in before.files:
+        left, base = present.get(chain.disk, ()), ""
+        for name in chain.files if left and left[-1] in chain.files else ():
+            if name in left:
+                base = name
+            else:
+                commits.append((name, base))
+    outdated = []
+    for snapshot in before.snapshots:
+        names = {name for chain in snapshot.files for name in chain.files}
+        if any(base in names and name not in names for name, base in commits):
+            outdated.append(snapshot.memory)
+    return with_memories(after, lambda m: replace(m, is_outdated=True) if m in outdated else m)
 
 
 def overlays_above(spec: VmSpec, state: DiskState, snapshot: VmSnapshot) -> list[PoolFile]:

@@ -124,6 +124,7 @@ class SnapshotMemory(Struct, frozen=True, kw_only=True, gc=False):
     ``node`` is the id of the only node that has the ``file``; empty in a shared pool. ``size_mib``
     is the guest's memory, and ``stored_mib`` the size of the file: 0 until its node has confirmed
     it. The guest resumes with the CPU model ``cpu``, and only with the same ``hardware``.
+    ``is_outdated``: another tool has merged later data into the snapshot's files.
     """
 
     file: PoolFile
@@ -134,6 +135,7 @@ class SnapshotMemory(Struct, frozen=True, kw_only=True, gc=False):
     stored_mib: int = 0
     cpu: str = ""
     hardware: dict[str, str] = {}
+    is_outdated: bool = False
 
 
 class PendingResume(Struct, frozen=True, kw_only=True, gc=False):

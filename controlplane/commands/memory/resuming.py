@@ -36,6 +36,8 @@ def why_not_resumable(transaction: Transaction, vm: Vm, snapshot: VmSnapshot) ->
     """Return why a start after a revert to a snapshot would wait; empty if it would not."""
     if snapshot.memory is None:
         return ""
+    if snapshot.memory.is_outdated:
+        return "another tool has merged later data into the snapshot's disks"
     if len(snapshot.files) < len(vm.spec.disks):
         return "it lacks one of the VM's disks"
     return hardware_changes(vm, snapshot.memory, transaction.find(Node, vm.status.node or ""))

@@ -33,7 +33,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from controlplane.commands.vm.vm_allocation import cdrom_of
 from shared.derived.ceph_images import ceph_pools_of
-from shared.derived.snapshot_memory import discarded_memory
+from shared.derived.snapshot_memory import discarded_memory, with_outdated_memory
 from shared.derived.vm_properties import (
     all_files,
     backup_tie,
@@ -445,7 +445,8 @@ def files_merged(vm: Vm, merged: tuple[PoolFile, ...]) -> Vm:
         for snapshot in vm.disks.snapshots
     )
     files = without_files(vm.disks.files, gone)
-    return replace(vm, disks=replace(vm.disks, files=files, snapshots=snapshots))
+    merged_state = replace(vm.disks, files=files, snapshots=snapshots)
+    return replace(vm, disks=with_outdated_memory(vm.disks, merged_state))
 
 
 def without_files(files: tuple[DiskFiles, ...], gone: set[str]) -> tuple[DiskFiles, ...]:

@@ -19,7 +19,7 @@ from controlplane.commands.operations import (
     vm_gone_from_node,
 )
 from controlplane.commands.transaction import Author, Transaction
-from shared.derived.snapshot_memory import memory_files
+from shared.derived.snapshot_memory import own_memory_files
 from shared.derived.vm_properties import is_deleted, may_have_disks, nodes_of, own_files
 from shared.journals.migration import Leftover
 from shared.model import DiskSpec, Node, NodeState, Vm
@@ -111,7 +111,7 @@ def on_another_node(
 def _shared_files(transaction: Transaction, vm: Vm) -> tuple[str, ...]:
     """Return the files of a VM that other nodes share with its own, each with the reason."""
     node = transaction.node(vm.status.node or "")
-    owned = {*own_files(vm.id, vm.spec, vm.disks), *memory_files(vm.disks)}
+    owned = {*own_files(vm.id, vm.spec, vm.disks), *own_memory_files(vm.disks)}
     files = sorted(owned, key=lambda file: (file.pool, file.name))
     return tuple(
         f"volume {file.name!r} in pool {file.pool!r} stays: other nodes share it"
@@ -135,7 +135,7 @@ def _leftovers(transaction: Transaction, vm: Vm, *, keeps_shared: bool) -> tuple
         names = tuple(disk.name for disk in own)
         memory = tuple(
             file
-            for file in memory_files(vm.disks)
+            for file in own_memory_files(vm.disks)
             if not (keeps_shared and file.pool in node.shared_pools)
         )
         left.append(

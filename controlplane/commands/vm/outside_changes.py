@@ -19,6 +19,7 @@ from controlplane.commands.vm.found_disks import (
     with_unknown_settings,
 )
 from controlplane.commands.vm.moved_disks import with_missed_moves
+from shared.derived.snapshot_memory import with_outdated_memory
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import AS_RECORDED, condition, disks_change
 from shared.errors import Conflict
@@ -72,6 +73,7 @@ def with_reported_files(transaction: Transaction, vm: Vm, report: VmReport, by: 
     followed = follow_guest(transaction, vm, report.disk_files)
     if followed == vm:
         return vm
+    followed = replace(followed, disks=with_outdated_memory(vm.disks, followed.disks))
     if has_other_image(vm, followed):
         followed = with_unknown_settings(transaction, with_replaced_root(followed))
         if report.power not in RUNNING_POWERS:

@@ -32,6 +32,7 @@ from tests.sim.invariants.guests import generation_used_once
 from tests.sim.kept_backups import contents, write
 from tests.sim.observers.events import DeleteAsked, MemoryResumed
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
+from tests.worlds.sim.free_vms import cut_off
 from tests.worlds.sim.node_loss import SHARED, lose
 
 NAME = "web-1"
@@ -218,6 +219,37 @@ def test_ha_restart_during_the_snapshot_gives_it_no_memory() -> None:
         assert contents(bench.node, bench.vm)["root"][1] == THEN
 
     run(story, nodes=2)
+
+
+def test_ha_restart_completes_a_quiesced_snapshot_as_a_plain_one() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(SHARED)
+        lost = bench.node
+        lost.lose_power()
+        new = NewSnapshot(name="then", quiesced=True)
+        await take_snapshot(bench.cluster.context(), ADMIN, NAME, new)
+        await lose(bench, lost)
+        await bench.until_running_beside(lost, 30)
+        assert [snapshot.quiesced for snapshot in bench.vm.disks.snapshots] == [False]
+
+    run(story, nodes=2)
+
+
+def test_reboot_without_a_leader_keeps_a_finished_file() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        operation, node = await take(bench), bench.node
+        await bench.until(lambda: bool(node.state.memory_jobs))
+        cut_off(bench, node)
+        await asyncio.sleep(1.5)
+        assert not node.state.memory_jobs
+        guest(bench).armed = True  # libvirt refuses to disarm a guest during the job.
+        node.state.guest_reboots(bench.vm_id)
+        await bench.until(lambda: guest(bench).executes)
+        assert operation.id not in bench.replay.finished
+        assert len(memory_files(bench)) == 1
+
+    run(story, nodes=1)
 
 
 @pytest.mark.parametrize("cause", ["size", "file"])

@@ -79,6 +79,7 @@ DISKS = attachments.DiskState(
                 stored_mib=900,
                 cpu="x86-64-v2",
                 hardware={"size": "2 vCPUs in 1 sockets, 2048 MiB"},
+                is_outdated=True,
             ),
         ),
     ),

@@ -31,7 +31,7 @@ from controlplane.commands.vm.backup_claims import without_backup_claim
 from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
 from shared.derived.container_settings import differing_settings, settings_for_copy
-from shared.derived.snapshot_memory import memory_files
+from shared.derived.snapshot_memory import own_memory_files
 from shared.derived.standby_rules import (
     REWOUND,
     StandbyCopyRef,
@@ -242,7 +242,8 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
             salvaged=(*vm.status.salvaged, *salvaged),
         )
         *others, old = status.leftovers  # Its snapshots are gone, and so is their memory.
-        status = replace(status, leftovers=(*others, replace(old, memory=memory_files(vm.disks))))
+        old = replace(old, memory=own_memory_files(vm.disks))
+        status = replace(status, leftovers=(*others, old))
         put_vm(transaction, replace(started, status=status))
         # Its files are the VM's now, and the copies elsewhere are of disks that it has left.
         delete_series(transaction, confirmed.series)

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.vm.lost_deletions import delete_without_nodes
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.sessions.desired import desired_of
@@ -18,6 +19,7 @@ from shared.derived.snapshot_memory import memory_files, with_memories, without_
 from shared.derived.states import VmAction
 from shared.errors import QuotaExceeded, SnapshotRefused, UpgradeUnfinished
 from shared.model import Leftover, ObservedPower, Record, Term
+from shared.parts.attachments import PoolFile
 from shared.parts.quota_limits import Quota
 from shared.records.cluster import Cluster
 from shared.records.identity import Tenant
@@ -179,6 +181,49 @@ def test_snapshot_without_a_whole_file_keeps_its_disks(world: CoreWorld, vm_id: 
     assert [each.memory for each in world.vm(vm_id).disks.snapshots] == [None]
 
 
+@pytest.mark.parametrize(
+    ("top", "base", "outdated"),
+    [(3, 2, []), (2, 1, ["later"]), (3, 1, ["later"]), (1, 0, ["then"]), (3, 0, ["then", "later"])],
+)
+def test_memory_is_not_loaded_over_files_that_were_merged_into(
+    world: CoreWorld, vm_id: str, top: int, base: int, outdated: list[str]
+) -> None:
+    """Of four files, ``then`` has the first and ``later`` the first two; a commit removes some."""
+    for name in ("then", "later", "plain"):
+        world.apply(replace(take(vm_id), name=name, memory=name != "plain"))
+        change = world.vm(vm_id).disks.change
+        world.report(vm_id, ObservedPower.RUNNING, disk_change=change, memory_mib=100)
+    files = world.vm(vm_id).disks.files[0].files
+    if top == 3:
+        world.report(vm_id, ObservedPower.RUNNING, disk_files=(files[: base + 1],))
+    else:
+        merged = (PoolFile(pool="default", name=files[top]),)
+        world.report(vm_id, ObservedPower.RUNNING, merged_files=merged)
+    stop(world, vm_id)
+    for name in ("then", "later"):
+        revert(world, vm_id, name)
+        assert start_loads(world, vm_id)
+        resume = world.vm(vm_id).status.resume
+        assert resume is not None
+        assert ("another tool" in resume.obstacle) is (name in outdated)
+        stop(world, vm_id)
+
+
+def test_node_that_is_off_gets_the_file_of_a_deleted_snapshot_to_delete(
+    world: CoreWorld, vm_id: str
+) -> None:
+    class DeleteWithoutNodes(Struct, frozen=True):
+        def decide(self, transaction: Transaction) -> None:
+            delete_without_nodes(transaction, transaction.vm(vm_id), USER)
+
+    world.apply(take(vm_id))
+    written(world, vm_id)
+    files = memory_files(world.vm(vm_id).disks)
+    delete(world, vm_id)
+    world.apply(DeleteWithoutNodes())
+    assert [left.memory for left in world.vm(vm_id).status.leftovers] == [files]
+
+
 def test_all_refusals_come_at_once(world: CoreWorld, vm_id: str) -> None:
     stop(world, vm_id)
     refusal = world.refused(take(vm_id, quiesced=True, memory_pool="other"))
@@ -197,3 +242,26 @@ def test_quota_counts_the_memory(world: CoreWorld, vm_id: str) -> None:
 def test_unfinished_upgrade_refuses(world: CoreWorld, vm_id: str) -> None:
     world.apply(Put(Cluster(id="cluster-1", cell="cell", created_at=BORN, schema_level=6)))
     assert isinstance(world.refused(take(vm_id)), UpgradeUnfinished)
+
+
+@pytest.mark.parametrize(
+    ("steps", "is_quiesced"),
+    [
+        pytest.param(["take", "running, made"], True, id="frozen"),
+        pytest.param(["take", "running, made", "crashed"], True, id="crash afterwards"),
+        pytest.param(["shut_off", "take", "shut_off, made"], True, id="stopped VM"),
+        pytest.param(["take", "crashed, made"], False, id="crash"),
+        pytest.param(["take", "crashed", "crashed, made"], False, id="crash, reported first"),
+    ],
+)
+def test_snapshot_is_not_quiesced_if_its_guest_ends_first(
+    world: CoreWorld, vm_id: str, steps: list[str], is_quiesced: bool
+) -> None:
+    for step in steps:
+        if step == "take":
+            world.apply(replace(take(vm_id, quiesced=True), memory=False))
+            continue
+        power, _, is_made = step.partition(", ")
+        world.report(vm_id, ObservedPower[power.upper()], disk_change=int(bool(is_made)))
+    vm = world.vm(vm_id)
+    assert (vm.disks_before, vm.disks.snapshots[0].quiesced) == (None, is_quiesced)
