@@ -18,10 +18,10 @@ from controlplane.commands.expiry import with_valid_expiry
 from controlplane.commands.member_health import with_grace
 from controlplane.commands.rebalance_journal import note_child_end
 from controlplane.commands.selftest_journal import note_failed_check
-from controlplane.commands.snapshot.freezes import without_missed_freeze
 from controlplane.commands.stop_proof import while_idle
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.problems import problem
+from shared.derived.snapshot_freezes import without_missed_freeze
 from shared.derived.snapshot_memory import without_lost_memory
 from shared.derived.states import OPERATION_TRANSITIONS, OperationEvent, VmAction, advance
 from shared.derived.vm_properties import (
@@ -240,7 +240,7 @@ def put_vm(transaction: Transaction, vm: Vm) -> None:
     """Write a VM and update its open operations; every change of a VM goes through here."""
     vm = with_valid_expiry(transaction, while_idle(transaction, with_grace(transaction, vm)))
     if vm.disks.snapshots:
-        vm = without_missed_freeze(transaction, without_lost_memory(vm))
+        vm = without_missed_freeze(transaction.find(Vm, vm.id), without_lost_memory(vm))
     transaction.put(replace(vm, updated_at=transaction.now))
     for operation in transaction.operations_on(vm.id):
         if operation.saga is None and vm.cloud is None:

@@ -1,23 +1,23 @@
-"""Keeps a snapshot from counting as quiesced if its guest may never have been frozen."""
+"""Keeps a snapshot from counting as quiesced if its guest may never have been frozen. Pure."""
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.transaction import Transaction
 from shared.model import AttemptState, Vm
 
 
-def without_missed_freeze(transaction: Transaction, vm: Vm) -> Vm:
-    """Return a VM whose unconfirmed snapshot is not quiesced if this change ends its attempt.
+def without_missed_freeze(stored: Vm | None, vm: Vm) -> Vm:
+    """Return a VM whose unconfirmed snapshot is not quiesced if the ``stored`` attempt is over.
 
     A node then takes the snapshot of the disks as the guest has left them.
     """
     *older, newest = vm.disks.snapshots
-    stored = transaction.find(Vm, vm.id) if newest.quiesced else None
     if stored is None or stored.disks_before is None or _live(stored) in (0, _live(vm)):
         return vm
-    if any(known.id == newest.id for known in stored.disks_before.state.snapshots):
+    if not newest.quiesced or any(
+        known.id == newest.id for known in stored.disks_before.state.snapshots
+    ):
         return vm
     snapshots = (*older, replace(newest, quiesced=False))
     return replace(vm, disks=replace(vm.disks, snapshots=snapshots))
