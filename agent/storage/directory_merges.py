@@ -44,6 +44,7 @@ from agent.storage.pivots import Pivots
 from agent.workqueue import WorkQueue
 from shared.derived.disk_merges import has_mergeable_files, held_files, mergeable_pairs
 from shared.derived.problems import problem_of
+from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
 from shared.messages.disk_move_queries import MergeProgress
@@ -164,7 +165,9 @@ class HelperMerges:
         node, also restore their headers. Raises HypervisorError.
         """
         vm_id, state, job = desired.vm_id, desired.disks, self._jobs.get(desired.vm_id)
-        if vm_id in self._may_live and (job is None or _conflicts(desired, job)):
+        # QEMU reopens all files after it has written memory; an earlier agent's helper may live.
+        is_saved = memory_to_write(state) is not None and has_mergeable_files(state)
+        if is_saved or (vm_id in self._may_live and (job is None or _conflicts(desired, job))):
             await self.end(desired)
         is_leaving, held = desired.migration is not None or state.move, held_files(state)
         lasting = tuple(snapshot for snapshot in state.snapshots if not snapshot.temporary)
@@ -353,7 +356,7 @@ def _conflicts(desired: Desired, job: _Job) -> bool:
     state = desired.disks
     if desired.intent not in (Intent.RUN, Intent.PAUSE) or desired.generation != job.generation:
         return True
-    if desired.migration is not None or state.move is not None:
+    if desired.migration is not None or state.move is not None or memory_to_write(state):
         return True
     chain = next((chain.files for chain in state.files if chain.disk == job.disk), ())
     return (job.merge.lower, job.merge.upper) not in mergeable_pairs(state, chain)

@@ -409,10 +409,10 @@ class VmReconciler:
         """Execute actions until the VM is settled or must wait. Raises HypervisorError."""
         for _ in range(STEPS_MAX):
             domain = await self._hypervisor.domain(desired.domain_name)
-            if domain and domain.migrated and (memory := memory_to_write(desired.disks)):
-                domain = await self._disks.changes.memory.recover(domain, memory)
             if await self._disks.changes.helper_merges.end_with_guest(desired, domain):
                 continue
+            if domain and domain.migrated and (memory := memory_to_write(desired.disks)):
+                domain = await self._disks.changes.memory.recover(domain, memory)
             ran = self._reporter.powers.get(desired.vm_id) in RUNNING_POWERS
             if await self._outside.has_departed(desired, domain, ran=ran):
                 self._reporter.report_state(desired, domain, Action.SETTLED)

@@ -77,7 +77,8 @@ async def check_merged(bench: StandbyBench, data: Moment, saved: Moment) -> None
     vm = bench.vm
     found = bench.node.found()
     here = {name for name in (*found.volumes, *found.shared_volumes) if name.startswith(vm.id)}
-    assert here == {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
+    memory = {saved.memory.file.name for saved in vm.disks.snapshots if saved.memory}
+    assert here == memory | {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     assert (bench.data(), vm.status.fault, vm.disks.pivot) == (data, None, None)
     top = PoolFile(pool=vm.spec.disks[0].pool, name=vm.disks.snapshots[0].files[0].files[-1])
     assert bench.witness.moment(bench.node.name, [top]) == saved
@@ -85,6 +86,7 @@ async def check_merged(bench: StandbyBench, data: Moment, saved: Moment) -> None
 
 OPERATIONS: dict[str, Callable[[StandbyBench, Any], Awaitable[Any]]] = {
     "snapshot": lambda _, c: disks.take_snapshot(c, ADMIN, NAME, NewSnapshot(name="s3")),
+    "memory": lambda _, c: disks.take_snapshot(c, ADMIN, NAME, NewSnapshot(name="s3", memory=True)),
     "resize": lambda _, c: disks.grow_disk(c, ADMIN, NAME, "root", GrowOrder(size_gib=2)),
     "stop": lambda _, c: act_on_vm(c, ADMIN, NAME, VmAction.STOP),
     "pause": lambda _, c: act_on_vm(c, ADMIN, NAME, VmAction.PAUSE),
@@ -165,6 +167,27 @@ def test_long_commit_continues_beside_snapshots_and_standby_copies() -> None:
             assert merge is not None
             assert (merge.files, merge.disk) == (1, "root")
             await check_merged(bench, bench.data(), saved)
+
+    run(story)
+
+
+def test_helper_ends_before_memory_is_written(monkeypatch: pytest.MonkeyPatch) -> None:
+    """QEMU closes and reopens all files of a guest's disks when it has written its memory."""
+
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(LOCAL)
+        await merge_until(bench, "commit_live", monkeypatch)
+        end, ended_in_time = SimulatedDisks.end_live_merge, []
+
+        async def noted(self: SimulatedDisks, name: str) -> None:
+            files = bench.node.found().volumes
+            ended_in_time.append(not any("memory" in file for file in files))
+            await end(self, name)
+
+        monkeypatch.setattr(SimulatedDisks, "end_live_merge", noted)
+        await bench.succeeds(OPERATIONS["memory"](bench, bench.cluster.context()))
+        assert ended_in_time[:1] == [True]
+        assert any("memory" in file for file in bench.node.found().volumes)
 
     run(story)
 
