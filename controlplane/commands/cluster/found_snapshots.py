@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.vm.disks import without_files
+from controlplane.commands.vm.moved_disks import with_found_pivot
 from shared.derived.vm_properties import all_files, change_of_file, files_of
 from shared.model import Vm
 from shared.parts.attachments import DiskState, VmSnapshot
@@ -21,6 +22,7 @@ def with_copied_snapshots(vm: Vm, copy: RecordCopy, node_name: str) -> Vm:
     if not vm.disks.snapshots or not _is_newer(copy, vm, node_name):
         return vm
     newer, before = copy.vm, copy.vm.disks_before
+    vm = with_found_pivot(vm, {file.name for file in all_files(vm.id, newer.spec, newer.disks)})
     # The node may still make a change that the copy has rolled back.
     refused = () if before is None or before.refused is None else before.refused.snapshots
     copied = {snapshot.id: snapshot for snapshot in (*refused, *newer.disks.snapshots)}

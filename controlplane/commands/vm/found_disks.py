@@ -15,6 +15,7 @@ from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import free_volumes, put_vm
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk, without_files
+from controlplane.commands.vm.moved_disks import with_found_pivot
 from shared.derived.vm_properties import (
     SETTINGS_KNOWN,
     all_files,
@@ -38,6 +39,7 @@ Found = tuple[tuple[str, ...], ...]
 
 def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     """Return a VM with the disks in its record that its guest uses."""
+    vm = with_found_pivot(vm, {name for files in found for name in files})
     known = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
     vm = _with_past_merges(transaction, _in_pools_of_copies(transaction, vm, found), found)
     vm = _with_files(transaction, vm, found)

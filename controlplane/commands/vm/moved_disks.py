@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Container
+
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
@@ -129,11 +131,23 @@ def with_granted_pivot(transaction: Transaction, vm: Vm, report: VmReport) -> Vm
 
 def with_pivot_result(vm: Vm, report: VmReport) -> Vm:
     """Return a VM without its pivot, once its node has made it or given it up."""
-    pivot, result, before = vm.disks.pivot, report.pivot_result, vm.disks_before
+    pivot, result = vm.disks.pivot, report.pivot_result
     if pivot is None or result is None or result.change != pivot.change:
         return vm
-    if before is not None:
-        refused = before.refused and after_pivot(before.refused, is_made=result.is_made)
-        state = after_pivot(before.state, is_made=result.is_made)
-        before = replace(before, state=state, refused=refused)
-    return replace(vm, disks=after_pivot(vm.disks, is_made=result.is_made), disks_before=before)
+    return _without_pivot(vm, is_made=result.is_made)
+
+
+def with_found_pivot(vm: Vm, used: Container[str]) -> Vm:
+    """Return a restored VM with its pivot made, if a later chain or record has ``used`` its file.
+
+    A snapshot that was requested during the pivot still names the old file.
+    """
+    pivot = vm.disks.pivot
+    return _without_pivot(vm, is_made=True) if pivot is not None and pivot.new in used else vm
+
+
+def _without_pivot(vm: Vm, *, is_made: bool) -> Vm:
+    if (before := vm.disks_before) is not None:
+        refused = before.refused and after_pivot(before.refused, is_made=is_made)
+        before = replace(before, state=after_pivot(before.state, is_made=is_made), refused=refused)
+    return replace(vm, disks=after_pivot(vm.disks, is_made=is_made), disks_before=before)

@@ -17,6 +17,7 @@ from shared.journals.migration import EndState
 from shared.messages.queries import Sighting
 from shared.model import ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.disk_moves import PivotRequest, PivotResult
 from tests.worlds.commands.disks import ROOT, id_of, made, snapshot
 from tests.worlds.core.world import USER, CoreWorld
 
@@ -47,11 +48,16 @@ class Story(CoreWorld):
         self.apply(DeleteSnapshot(vm_id=self.vm_id, snapshot_id=snapshot_id, by=USER))
         made(self, self.vm_id)
 
-    def restore(self, copy):
-        """Settle the backup's VM, found stopped; return its snapshots' files by their numbers."""
+    def restore(self, copy, guest=()):
+        """Settle the backup's VM, found stopped unless its ``guest`` has files; return its
+        snapshots' files by their numbers.
+        """
         self.state.put(restored_vm(self.backed_up, 1000, self.clock.now()), self.state.revision)
         node, power = self.node(), ObservedPower.STOPPED
         sighting = Sighting(vm_id=self.vm_id, generation=1, end=EndState.DOWN, power=power)
+        if guest:
+            disks, power = (tuple(map(self.file, guest)),), ObservedPower.RUNNING
+            sighting = replace(sighting, end=EndState.RUNNING, power=power, disks=disks)
         seen = ReportedDomain(
             node_id=node.id, node_name=node.name, boot_id=node.boot_id, sighting=sighting
         )
@@ -59,7 +65,7 @@ class Story(CoreWorld):
         self.apply(
             SettleVm(vm_id=self.vm_id, seen=(seen,), reported_by=reporters, by=USER, copy=copy)
         )
-        disks, numbers = self.vm(self.vm_id).disks, {self.file(n): n for n in range(4)}
+        disks, numbers = self.vm(self.vm_id).disks, {self.file(n): n for n in range(6)}
         assert not disks.discarded
         return {s.name: [numbers[name] for name in s.files[0].files] for s in disks.snapshots}
 
@@ -99,3 +105,17 @@ def test_snapshots_stay_unless_the_copy_has_seen_them_on_these_disks(doubt):
     }
 
     assert story.restore(copies[doubt]) == AS_RECORDED
+
+
+@pytest.mark.parametrize("witness", ["record copy", "guest"])
+@pytest.mark.parametrize(("is_overlay", "files"), [(False, [0, 1, 2, 4]), (True, [0, 1, 2, 3, 4])])
+def test_snapshot_requested_during_a_pivot_gets_its_new_file(witness, is_overlay, files):
+    story, runs = Story(), ObservedPower.RUNNING
+    request = PivotRequest(disk="root", change=3, is_overlay=is_overlay)
+    story.report(story.vm_id, runs, pivot_request=request)
+    snapshot(story, story.vm_id, "d")
+    story.backed_up = story.vm(story.vm_id)
+    story.report(story.vm_id, runs, pivot_result=PivotResult(change=4, is_made=True), disk_change=5)
+    found = story.restore(None, [*files, 5]) if witness == "guest" else story.restore(story.copy())
+    assert found == AS_RECORDED | {"d": files}
+    assert story.vm(story.vm_id).disks.pivot is None
