@@ -179,16 +179,30 @@ def _prepare_guest(guest: libvirt.virDomain, merge: Merge) -> None:
     top = next((top for top in tops if upper and upper["file"] in _files_below(top["image"])), None)
     if lower is None or upper is None or top is None:
         raise HypervisorError(f"{merge.upper!r} is no backing file of disk {merge.target}")
-    has_subclusters = upper["image"]["format-specific"]["data"].get("extended-l2")
+    has_subclusters = _details(upper).get("extended-l2")
     if has_subclusters or upper["image"]["cluster-size"] < lower["image"].get("cluster-size", 0):
         # A partial write could free a compressed cluster that the guest still reads.
         raise HypervisorError(
             f"{merge.upper!r} has smaller clusters than {merge.lower!r}. Stop the VM: its node "
             "merges them while it is stopped"
         )
+    if _details(lower).get("compat") == "0.10" and "backing-filename" in lower["image"]:
+        # The helper opens it without its backing file, so QEMU would write zeros as holes.
+        raise HypervisorError(
+            f"{merge.lower!r} is an overlay in the format of QEMU 0.10. Stop the VM: its node "
+            "merges the files while it is stopped"
+        )
+    if any(_details(n).get("bitmaps") and not n.get("dirty-bitmaps") for n in (upper, lower)):
+        # QEMU loads them when the guest first runs, and the top file would then lack their marks.
+        raise HypervisorError("the guest arrived paused and has not run since: resume it")
     # Those of the lower file too: a helper that is killed breaks them.
     for node in (upper, lower):
         copy_bitmaps_to_top(guest, node, top)
+
+
+def _details(node: Mapping[str, Any]) -> Mapping[str, Any]:
+    details: Mapping[str, Any] = node["image"].get("format-specific", {}).get("data", {})
+    return details
 
 
 def _files_below(image: Mapping[str, Any]) -> Iterator[str]:

@@ -1,0 +1,46 @@
+"""Tests which files a helper must not merge, by what QEMU 7.2 says of the guest's nodes."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+
+from agent.hypervisor.disk_plan import Merge
+from agent.libvirt.disks import unlocked_merges
+from shared.errors import HypervisorError
+
+BITMAPS = [{"name": "backup-1"}]
+
+
+def node(name: str, *, is_loaded: bool = True, below: str = "", **data: Any) -> dict[str, Any]:
+    image = {"cluster-size": 65536, "format-specific": {"data": {"compat": "1.1", **data}}}
+    loaded = {"dirty-bitmaps": data["bitmaps"]} if is_loaded and "bitmaps" in data else {}
+    return {"file": name, "image": image | ({"backing-filename": below} if below else {})} | loaded
+
+
+@pytest.mark.parametrize(
+    ("lower", "upper", "refusal"),
+    [
+        (node("a", below="image", bitmaps=BITMAPS), node("b", bitmaps=BITMAPS), ""),
+        (node("a", compat="0.10"), node("b"), ""),
+        (node("a", below="image", compat="0.10"), node("b"), "Stop the VM"),
+        (node("a"), node("b", is_loaded=False, bitmaps=BITMAPS), "resume it"),
+        (node("a", is_loaded=False, bitmaps=BITMAPS), node("b"), "resume it"),
+    ],
+)
+def test_merge_that_would_lose_zeros_or_marked_changes_is_refused(
+    lower: dict[str, Any], upper: dict[str, Any], refusal: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    devices, copied = [{"inserted": {"image": {"backing-image": {"filename": "b"}}}}], []
+    monkeypatch.setattr(unlocked_merges, "nodes_by_volume", lambda _: {"a": lower, "b": upper})
+    monkeypatch.setattr(unlocked_merges, "ask_qemu", lambda *_: devices)
+    monkeypatch.setattr(
+        unlocked_merges, "copy_bitmaps_to_top", lambda *all_: copied.append(all_[1])
+    )
+    if refusal:
+        with pytest.raises(HypervisorError, match=refusal):
+            unlocked_merges._prepare_guest(None, Merge("vda", "b", "a"))
+    else:
+        unlocked_merges._prepare_guest(None, Merge("vda", "b", "a"))
+    assert copied == ([] if refusal else [upper, lower])
