@@ -71,8 +71,11 @@ async def commit(
         pin(guest, lower)
         check_cancelled(cancelled)
         _open(helper, "lower", lower, {"backing": None})
-        _remove_broken_bitmaps(helper, "lower")
         _open(helper, "upper", upper, {"backing": "lower", "read-only": True})
+        found = {n["node-name"]: n for n in ask_qemu(helper, "query-named-block-nodes", flat=True)}
+        grows = found["upper"]["image"]["virtual-size"] > found["lower"]["image"]["virtual-size"]
+        if grows:  # QEMU does not resize a file with broken bitmaps
+            _remove_broken_bitmaps(helper, found["lower"])
         job = {"job-id": _JOB, "base-node": "lower", "auto-dismiss": False}
         ask_qemu(helper, "block-commit", device="upper", **job)
         # QEMU flushes the lower file before it says that it is ready.
@@ -80,6 +83,8 @@ async def commit(
         ask_qemu(helper, "block-job-cancel", device=_JOB)  # completing it would change a header
         _await_job(helper, "concluded", cancelled, note)
         ask_qemu(helper, "job-dismiss", id=_JOB)
+        if not grows:
+            _remove_broken_bitmaps(helper, found["lower"])
         for node in ("upper", "lower"):
             ask_qemu(helper, "blockdev-del", **{"node-name": node})
 
@@ -215,12 +220,16 @@ def _open(helper: libvirt.virDomain, node: str, path: str, options: Mapping[str,
     ask_qemu(helper, "blockdev-add", driver="qcow2", file=file, **{"node-name": node, **options})
 
 
-def _remove_broken_bitmaps(helper: libvirt.virDomain, node: str) -> None:
-    """Remove the bitmaps that a killed QEMU has left; the guest's top file accounts for them."""
-    for found in ask_qemu(helper, "query-named-block-nodes", flat=True):
-        for bitmap in found.get("dirty-bitmaps", ()) if found["node-name"] == node else ():
-            if bitmap.get("inconsistent"):
-                ask_qemu(helper, "block-dirty-bitmap-remove", node=node, name=bitmap["name"])
+def _remove_broken_bitmaps(helper: libvirt.virDomain, node: Mapping[str, Any]) -> None:
+    """Remove the bitmaps that a killed QEMU has left; the guest's top file accounts for them.
+
+    This frees the file's bitmap directory, which the guest's QEMU reads for every query of its
+    nodes. If a commit then puts data there, libvirt cannot begin a pivot, snapshot or backup.
+    """
+    for bitmap in node.get("dirty-bitmaps", ()):
+        if bitmap.get("inconsistent"):
+            name = bitmap["name"]
+            ask_qemu(helper, "block-dirty-bitmap-remove", node=node["node-name"], name=name)
 
 
 def _await_job(

@@ -1,8 +1,11 @@
-"""Tests which files a helper must not merge, by what QEMU 7.2 says of the guest's nodes."""
+"""Tests what a helper does with the files of a merge, by what QEMU 7.2 says of their nodes."""
 
 from __future__ import annotations
 
+import asyncio
+from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 
@@ -44,3 +47,28 @@ def test_merge_that_would_lose_zeros_or_marked_changes_is_refused(
     else:
         unlocked_merges._prepare_guest(None, Merge("vda", "b", "a"))
     assert copied == ([] if refusal else [upper, lower])
+
+
+@pytest.mark.parametrize("grows", [False, True])
+async def test_commit_does_not_overwrite_the_bitmap_directory_that_the_guest_reads(
+    grows: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    broken, commands = [{"name": "backup-1", "inconsistent": True}], []
+
+    def ask_qemu(_: object, command: str, **__: object) -> list[dict[str, Any]]:
+        commands.append(command)
+        return [
+            {"node-name": "lower", "image": {"virtual-size": 1}, "dirty-bitmaps": broken},
+            {"node-name": "upper", "image": {"virtual-size": 1 + grows}},
+        ]
+
+    async def in_helper(*arguments: Any) -> None:
+        arguments[-1](Mock(), asyncio.Event())
+
+    for name in ("check_generation", "_prepare_guest", "pin", "_await_job"):
+        monkeypatch.setattr(unlocked_merges, name, Mock())
+    monkeypatch.setattr(unlocked_merges, "ask_qemu", ask_qemu)
+    monkeypatch.setattr(unlocked_merges, "_in_helper", in_helper)
+    pools = Mock(target=AsyncMock(return_value=Path("/pool")))
+    await unlocked_merges.commit(Mock(), pools, "vm", 1, "default", Merge("vda", "b", "a"), Mock())
+    assert (commands.index("block-dirty-bitmap-remove") < commands.index("block-commit")) is grows
