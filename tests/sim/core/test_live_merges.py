@@ -11,12 +11,13 @@ import pytest
 from agent.simulated.disks import SimulatedDisks
 from agent.storage import directory_merges
 from agent.vm.reporter import VmReporter
-from controlplane.services.schemas.requests import GrowOrder, NewSnapshot
+from controlplane.services.schemas.requests import GrowOrder, NewSnapshot, RevertOrder
 from controlplane.services.vm import disks
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.vms import act_on_vm
 from shared.derived.disk_merges import has_mergeable_files
+from shared.derived.snapshot_memory import memory_files
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import all_files
 from shared.model import DiskSpec, ObservedPower
@@ -77,8 +78,8 @@ async def check_merged(bench: StandbyBench, data: Moment, saved: Moment) -> None
     vm = bench.vm
     found = bench.node.found()
     here = {name for name in (*found.volumes, *found.shared_volumes) if name.startswith(vm.id)}
-    memory = {saved.memory.file.name for saved in vm.disks.snapshots if saved.memory}
-    assert here == memory | {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
+    recorded = (*all_files(vm.id, vm.spec, vm.disks), *memory_files(vm.disks))
+    assert here == {file.name for file in recorded}
     assert (bench.data(), vm.status.fault, vm.disks.pivot) == (data, None, None)
     top = PoolFile(pool=vm.spec.disks[0].pool, name=vm.disks.snapshots[0].files[0].files[-1])
     assert bench.witness.moment(bench.node.name, [top]) == saved
@@ -86,7 +87,7 @@ async def check_merged(bench: StandbyBench, data: Moment, saved: Moment) -> None
 
 OPERATIONS: dict[str, Callable[[StandbyBench, Any], Awaitable[Any]]] = {
     "snapshot": lambda _, c: disks.take_snapshot(c, ADMIN, NAME, NewSnapshot(name="s3")),
-    "memory": lambda _, c: disks.take_snapshot(c, ADMIN, NAME, NewSnapshot(name="s3", memory=True)),
+    "memory": lambda _, c: disks.take_snapshot(c, ADMIN, NAME, NewSnapshot(name="m", memory=True)),
     "resize": lambda _, c: disks.grow_disk(c, ADMIN, NAME, "root", GrowOrder(size_gib=2)),
     "stop": lambda _, c: act_on_vm(c, ADMIN, NAME, VmAction.STOP),
     "pause": lambda _, c: act_on_vm(c, ADMIN, NAME, VmAction.PAUSE),
@@ -110,6 +111,21 @@ def test_operation_is_neither_refused_nor_delayed_by_a_merge(
         async with asyncio.timeout(30):
             await bench.succeeds(OPERATIONS[operation](bench, bench.cluster.context()))
         await check_merged(bench, data, saved)
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    "step", [s if s == "switch_to_copy" else pytest.param(s, marks=pytest.mark.long) for s in STEPS]
+)
+def test_revert_with_a_restart_overtakes_a_merge(
+    step: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(LOCAL)
+        saved, context = await merge_until(bench, step, monkeypatch), bench.cluster.context()
+        await bench.succeeds(disks.revert_vm(context, ADMIN, NAME, "s2", RevertOrder(restart=True)))
+        await check_merged(bench, saved, saved)
 
     run(story)
 
@@ -147,6 +163,23 @@ def test_guest_that_resumed_in_its_copy_is_found_there_without_any_report(
             data = seen_by_guest(bench)
             assert bench.vm.disks.pivot == pivot
             node.crash_agent()
+        await bench.until_running_beside(await bench.lose_node(), RESTART_LIMIT_S)
+        node.boot()
+        await check_merged(bench, data, saved)
+
+    run(story)
+
+
+def test_vm_restarts_on_another_node_during_a_pivot_and_an_unconfirmed_snapshot(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(SHARED, ha=HaSpec(on_node_loss=NodeLoss.RESTART))
+        saved, node = await merge_until(bench, "switch_to_copy", monkeypatch), bench.node
+        data = seen_by_guest(bench)
+        node.crash_agent()
+        await disks.take_snapshot(bench.cluster.context(), ADMIN, NAME, NewSnapshot(name="s3"))
+        assert bench.vm.disks.pivot is not None
         await bench.until_running_beside(await bench.lose_node(), RESTART_LIMIT_S)
         node.boot()
         await check_merged(bench, data, saved)
