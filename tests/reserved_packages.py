@@ -30,6 +30,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "agent/libvirt/disks/restores.py": "the same",
         "agent/libvirt/disks/file_fetch.py": "the same",
         "agent/libvirt/disks/offline_merges.py": "the same",
+        "agent/libvirt/disks/unlocked_merges.py": "the same",
         "shared/transport/joining.py": "a command that waits for a control plane, without a loop",
         "agent/libvirt/storage/ceph_worker.py": "a process without a loop",
         "agent/relay/": "relay processes have no loop; and the age of their files",
