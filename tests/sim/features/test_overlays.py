@@ -391,7 +391,8 @@ def test_vm_of_a_lost_node_is_connected_on_its_new_one(by: str) -> None:
             await bench.until(lambda: bool(list(usable_copies(bench.replay.series.values()))))
         await lose(bench, bench.first)
         await bench.until(bench.talk, 20)
-        async with bench.talking():
+        # The merge of a standby's files pauses the guest for a moment.
+        async with bench.talking(silence_s=0.5 if by == "standby" else 0.0):
             bench.first.boot()
             await bench.settled()
         assert bench.allowed_nodes("a") == (bench.places()["a"],) != (bench.first.name,)

@@ -161,6 +161,7 @@ def test_long_rotation_stays_bounded_and_recovers_when_merges_continue():
         async def next_hour():
             jump(bench, (bench.cluster.clock.now().hour + 1) % 24)
             await asyncio.sleep(5)
+            await bench.until(lambda: vm(bench, "db").disks.pivot is None)
             return len(node.found().volumes)
 
         async def rotate(hours):
