@@ -46,6 +46,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "get_item": "the permission depends on the resource's kind",
     "complete_login": "is a way of ``open_session``",
     "list_items": "the permission depends on the resource's kind",
+    "revert_and_restart": "is a way of ``revert_vm``",
     "open_own_session": "is a way of ``open_session``",
     "open_with_terminal_code": "is a way of ``open_session``",
     "open_provider_session": "is a way of ``open_session``",

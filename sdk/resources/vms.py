@@ -23,7 +23,7 @@ from ..views.usage import SeriesView
 from ..views.vm import (
     ConsoleTicketView,
     NicView,
-    SnapshotList,
+    SnapshotView,
     TpmView,
     UpcomingAction,
     VmRow,
@@ -885,12 +885,16 @@ class VmsResource(Resource):
             **options,
         )
 
-    def get_snapshots(self, vm: str) -> SnapshotList:
+    def list_snapshots(self, vm: str) -> tuple[SnapshotView, ...]:
         """List a VM's snapshots, oldest first.
 
         ``GET /api/v1/vms/{vm}/snapshots``
         """
-        return self._calls.send("GET", f"/api/v1/vms/{segment(vm)}/snapshots").decode(SnapshotList)
+        return (
+            self._calls.send("GET", f"/api/v1/vms/{segment(vm)}/snapshots")
+            .decode(Page[SnapshotView])
+            .items
+        )
 
     def create_snapshot(
         self,

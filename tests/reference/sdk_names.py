@@ -36,6 +36,8 @@ EXCEPTIONS = {
     ),
 }
 VERBS = {"GET": "get", "POST": "create", "PUT": "set", "PATCH": "update", "DELETE": "delete"}
+# Responses that the SDK returns as their items. Release 0.7 has offered snapshots that way.
+_LIST_FIELDS = (("items",), ("items", "merge"))
 
 
 def name_of(route: Route) -> tuple[str, str]:
@@ -61,7 +63,7 @@ def is_paged(route: Route) -> bool:
 def is_list(route: Route) -> bool:
     """Return whether the method returns the ``items`` of the response."""
     return is_paged(route) or (
-        route.view is not None and route.view.__struct_fields__ == ("items",)
+        route.view is not None and route.view.__struct_fields__ in _LIST_FIELDS
     )
 
 
