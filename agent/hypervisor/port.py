@@ -457,8 +457,11 @@ class Hypervisor(Protocol):
         """
         ...
 
-    async def delete_volume(self, pool: str, volume: str) -> None:
-        """Delete a volume; does nothing when it does not exist."""
+    async def delete_volume(self, pool: str, volume: str, *, durable: bool = False) -> None:
+        """Delete a volume, if it exists.
+
+        With ``durable``, other nodes cannot find it afterwards, even if this one loses power.
+        """
         ...
 
     async def delete_unused(

@@ -61,6 +61,7 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import checkpoints
 from agent.libvirt.storage import volumes as storage
 from agent.libvirt.storage.ceph_guard import check_responding, claim_disks
+from agent.libvirt.storage.directory_sync import sync_deletions
 from agent.libvirt.storage.disk_domains import is_internal
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.images import LibvirtImages
@@ -307,8 +308,12 @@ class LibvirtDriver:
     ) -> None:
         await store_of(self._pools, pool).ensure(volume, size_gib, make=make)
 
-    async def delete_volume(self, pool: str, volume: str) -> None:
+    async def delete_volume(self, pool: str, volume: str, *, durable: bool = False) -> None:
         await store_of(self._pools, pool).delete(volume)
+        if durable and pool in self._pools.shared and pool not in self._pools.ceph:
+            await self._pools.call(
+                pool, lambda connection: sync_deletions(storage.pool_target(connection, pool))
+            )
 
     async def delete_unused(
         self, files: Collection[PoolFile], caution: Caution, *, vm_id: str = ""

@@ -215,7 +215,7 @@ class SimulatedDriver:
             lambda: storage.ensure_volume(pool, volume, size_gib, make=make),
         )
 
-    async def delete_volume(self, pool: str, volume: str) -> None:
+    async def delete_volume(self, pool: str, volume: str, *, durable: bool = False) -> None:
         storage = self._state.storage
         await self._call("delete_volume", volume, lambda: storage.delete_volume(pool, volume))
 

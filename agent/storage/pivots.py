@@ -6,9 +6,9 @@ either, the agent asks the leader, which names the new file in the record (``Dis
 That blocks no operation: the agent gives the pivot up for any other work, and reports the result,
 with which the leader updates all backing chains.
 
-Invariant: the guest is paused for the switch, and the old file is deleted before it resumes. So any
-node can tell from the files which one has the latest data (decision 86). A pivot begins only on
-this process's own request, hence at most once. Runs under the VM's lock.
+Invariant: the guest is paused for the switch, and the old file is durably deleted before it
+resumes. So any node can tell from the files which one has the latest data (decision 86). A pivot
+begins only on this process's own request, hence at most once. Runs under the VM's lock.
 """
 
 from __future__ import annotations
@@ -201,7 +201,7 @@ class Pivots:
         except HypervisorError as error:
             self.errors[desired.vm_id] = error
         if await self._decide(desired, pivot):
-            await self._delete_old(pivot)
+            await self._delete_old(desired, pivot)
             self._outrun.discard(desired.vm_id)
         if desired.intent is Intent.RUN:
             await self._hypervisor.resume(name, generation)
@@ -216,14 +216,16 @@ class Pivots:
         if is_made:
             await self._disks.redefine(desired.domain_name, (old,), new)
             if not pivot.is_overlay and pivot.new in await self._hypervisor.volumes(pivot.pool):
-                await self._delete_old(pivot)
+                await self._delete_old(desired, pivot)
         elif new not in all_files(desired.vm_id, desired.spec, desired.disks):
             await self._hypervisor.delete_unused((new,), Caution.KNOWN)
         await self._fence.record_pivot(desired.vm_id, done)
         return is_made
 
-    async def _delete_old(self, pivot: DiskPivot) -> None:
-        await self._hypervisor.delete_volume(pivot.pool, pivot.old)
+    async def _delete_old(self, desired: Desired, pivot: DiskPivot) -> None:
+        """Until the record has the result, the file's absence is the only proof for other nodes."""
+        is_proof = desired.disks.pivot == pivot
+        await self._hypervisor.delete_volume(pivot.pool, pivot.old, durable=is_proof)
 
     async def _decide(self, desired: Desired, pivot: DiskPivot) -> bool:
         """End a pivot, and persist whether it was made; the answer never changes."""

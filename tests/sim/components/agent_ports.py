@@ -317,7 +317,7 @@ class ProcessHypervisor:
     async def put_uefi_variables(self, name: str, content: bytes) -> None:
         await self._calls.act(lambda driver: driver.put_uefi_variables(name, content))
 
-    async def delete_volume(self, pool: str, volume: str) -> None:
+    async def delete_volume(self, pool: str, volume: str, *, durable: bool = False) -> None:
         async def delete(driver: Hypervisor) -> None:
             there = volume in await driver.volumes(pool)
             await driver.delete_volume(pool, volume)
