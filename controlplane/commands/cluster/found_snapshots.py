@@ -19,7 +19,7 @@ from shared.runtime.ids import created_at_of
 
 def with_copied_snapshots(vm: Vm, copy: RecordCopy, node_name: str) -> Vm:
     """Return a VM, found on a node, without the snapshots and merged files that its copy lacks."""
-    if not vm.disks.snapshots or not _is_newer(copy, vm, node_name):
+    if not vm.disks.snapshots or not is_newer(copy, vm, node_name):
         return vm
     newer, before = copy.vm, copy.vm.disks_before
     vm = with_found_pivot(vm, {file.name for file in all_files(vm.id, newer.spec, newer.disks)})
@@ -45,7 +45,7 @@ def with_copied_snapshots(vm: Vm, copy: RecordCopy, node_name: str) -> Vm:
     return replace(vm, disks_before=replace(vm.disks_before, state=state))
 
 
-def _is_newer(copy: RecordCopy, vm: Vm, node_name: str) -> bool:
+def is_newer(copy: RecordCopy, vm: Vm, node_name: str) -> bool:
     """Return whether a copy describes the disks on a node, and has seen all their snapshots.
 
     Each snapshot creates files with the number of its change. A VM that was being started from a

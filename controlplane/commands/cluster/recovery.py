@@ -14,7 +14,7 @@ from controlplane.commands.cluster.found_filters import keep_filters
 from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
 from controlplane.commands.cluster.found_nics import keep_added_nics
 from controlplane.commands.cluster.found_settings import with_copied_image, with_settings_of_guest
-from controlplane.commands.cluster.found_snapshots import with_copied_snapshots
+from controlplane.commands.cluster.found_snapshots import is_newer, with_copied_snapshots
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
@@ -22,7 +22,11 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED, is_recovering, must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
-from controlplane.commands.vm.found_disks import follow_guest, without_past_discards
+from controlplane.commands.vm.found_disks import (
+    follow_guest,
+    without_doubtful_snapshots,
+    without_past_discards,
+)
 from controlplane.commands.vm.locate_vm import (
     Located,
     ReleasedDomain,
@@ -200,7 +204,10 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             power = Power.RUNNING
         elif power is Power.STOPPED:
             power = Power.PAUSED
-        found = follow_guest(transaction, vm, place.seen.sighting.disks)
+        found, chains = vm, place.seen.sighting.disks
+        if self.copy is None or not is_newer(self.copy, vm, place.seen.node_name):
+            found = without_doubtful_snapshots(transaction, vm, chains)
+        found = follow_guest(transaction, found, chains)
         if place.seen.generation != attempt_generation(vm):  # Only a start changes the image.
             found = with_settings_of_guest(transaction, vm, found, self.copy, self.by)
         vm = with_found_size(found, place.seen.sighting.size)

@@ -51,6 +51,34 @@ def follow_guest(transaction: Transaction, vm: Vm, found: Found) -> Vm:
     return _with_snapshots(transaction, vm, known)
 
 
+def without_doubtful_snapshots(transaction: Transaction, vm: Vm, found: Found) -> Vm:
+    """Return a restored VM without the snapshots that a merge below a pivot may have overwritten.
+
+    A guest's chain that leaves the recorded one before its last two files was reverted to that
+    place, or has merged the next file into it and pivoted. Only a record copy tells which, so
+    ``follow_guest`` records those files as a recovered snapshot, whose name promises no state.
+    """
+    cluster = transaction.cluster()
+    if cluster is None or cluster.restored is None:
+        return vm
+    vm = with_found_pivot(vm, {name for files in found for name in files})
+    known = {file.name for file in all_files(vm.id, vm.spec, vm.disks)}
+    deep = {name for chain in vm.disks.files for name in chain.files[:-2]}
+    doubtful = {
+        lower
+        for files in found
+        for lower, overlay in pairwise(files)
+        if lower in deep and overlay not in known and disk_of_file(lower) == disk_of_file(overlay)
+        if change_of_file(overlay) < cluster.epoch * NUMBERS_PER_S
+    }
+    snapshots = tuple(
+        snapshot
+        for snapshot in vm.disks.snapshots
+        if snapshot.temporary or doubtful.isdisjoint(chain.files[-1] for chain in snapshot.files)
+    )
+    return replace(vm, disks=replace(vm.disks, snapshots=snapshots))
+
+
 def without_past_discards(vm: Vm, generation: int) -> Vm:
     """Return a restored VM that deletes no files for a change after which a guest has started.
 

@@ -18,8 +18,10 @@ from shared.messages.queries import Sighting
 from shared.model import ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.disk_moves import PivotRequest, PivotResult
+from shared.parts.restores import Restored
 from tests.worlds.commands.disks import ROOT, id_of, made, snapshot
-from tests.worlds.core.world import USER, CoreWorld
+from tests.worlds.core.world import BORN, USER, CoreWorld
+from tests.worlds.features.backed_up import CLUSTER
 
 AS_RECORDED = {"a": [0], "b": [0, 1], "c": [0, 1, 2]}
 
@@ -119,3 +121,24 @@ def test_snapshot_requested_during_a_pivot_gets_its_new_file(witness, is_overlay
     found = story.restore(None, [*files, 5]) if witness == "guest" else story.restore(story.copy())
     assert found == AS_RECORDED | {"d": files}
     assert story.vm(story.vm_id).disks.pivot is None
+
+
+@pytest.mark.parametrize(
+    ("has_copy", "guest", "left"),
+    [
+        # 2 was merged into 1 and 3 copied to 4, or the VM was reverted to "b".
+        (False, [0, 1, 4], {"a": [0], "c": [0, 1, 2], "recovered-4": [0, 1]}),
+        (
+            False,
+            [0, 4, 5],
+            {"b": [0, 1], "c": [0, 1, 2], "recovered-4": [0], "recovered-5": [0, 4]},
+        ),
+        (False, [0, 1, 2, 4], AS_RECORDED),
+        (True, [0, 1, 4], AS_RECORDED),
+    ],
+)
+def test_snapshot_that_may_be_overwritten_below_a_pivot_loses_its_name(has_copy, guest, left):
+    story, restored = Story(), Restored(backup_at=BORN, at=BORN, recovering=True)
+    copy = story.copy() if has_copy else None
+    story.state.put(replace(CLUSTER, epoch=1, restored=restored), 1)
+    assert story.restore(copy, guest) == left
