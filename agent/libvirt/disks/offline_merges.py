@@ -212,13 +212,13 @@ def copy_bitmaps_to_top(
     safe: the bitmaps of ``top`` are flagged as inconsistent on disk until QEMU has stored them.
     """
     usable = {
-        candidate["name"] for candidate in top.get("dirty-bitmaps", ()) if _is_intact(candidate)
+        candidate["name"] for candidate in top.get("dirty-bitmaps", ()) if is_intact(candidate)
     }
     for bitmap in upper.get("dirty-bitmaps", ()):
         name, node = bitmap["name"], top["node-name"]
         if name not in usable:
             continue
-        if _is_intact(bitmap):
+        if is_intact(bitmap):
             part = {"node": upper["node-name"], "name": name}
             # QEMU refuses this for a disk that has grown since.
             with contextlib.suppress(HypervisorError):
@@ -227,7 +227,7 @@ def copy_bitmaps_to_top(
         ask_qemu(domain, "block-dirty-bitmap-disable", node=node, name=name)
 
 
-def _is_intact(bitmap: Mapping[str, Any]) -> bool:
+def is_intact(bitmap: Mapping[str, Any]) -> bool:
     return bitmap["recording"] and not bitmap.get("inconsistent")
 
 

@@ -29,13 +29,14 @@ from agent.libvirt.disks.file_pins import pin
 from agent.libvirt.disks.offline_merges import (
     check_cancelled,
     copy_bitmaps_to_top,
+    is_intact,
     nodes_by_volume,
     until_ended,
 )
 from agent.libvirt.domains.lifecycle import check_generation
 from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX, helper_xml
 from agent.libvirt.storage.pools import LibvirtPools
-from agent.libvirt.storage.qcow2_header import PAGE_BYTES, backing_name
+from agent.libvirt.storage.qcow2_header import PAGE_BYTES, backing_name, name_in, without_bitmaps
 from agent.libvirt.storage.stores import store_of
 from agent.libvirt.xml.domain import disk_element
 from shared.errors import HypervisorError, HypervisorUnavailable
@@ -64,18 +65,26 @@ async def commit(
     def note(job: Mapping[str, Any]) -> None:
         loop.call_soon_threadsafe(on_progress, job["current-progress"], job["total-progress"])
 
+    async def abandon_bitmaps() -> None:
+        """Keep the helper from freeing the lower file's bitmap directory, and from reusing it.
+
+        The guest's QEMU reads it for every query of its nodes, without which libvirt cannot begin
+        a pivot, snapshot or backup. Any QEMU that closes a writable file moves that directory.
+        """
+        store = store_of(pools, pool)
+        if head := without_bitmaps(await store.read(merge.lower, 0, PAGE_BYTES)):
+            await store.write_header(merge.lower, head)
+
     def work(helper: libvirt.virDomain, cancelled: asyncio.Event) -> None:
         guest = helper.connect().lookupByName(name)
         check_generation(guest, name, generation)
-        _prepare_guest(guest, merge)
+        continued = _prepare_guest(guest, merge)
         pin(guest, lower)
+        check_cancelled(cancelled)
+        asyncio.run_coroutine_threadsafe(abandon_bitmaps(), loop).result()
         check_cancelled(cancelled)
         _open(helper, "lower", lower, {"backing": None})
         _open(helper, "upper", upper, {"backing": "lower", "read-only": True})
-        found = {n["node-name"]: n for n in ask_qemu(helper, "query-named-block-nodes", flat=True)}
-        grows = found["upper"]["image"]["virtual-size"] > found["lower"]["image"]["virtual-size"]
-        if grows:  # QEMU does not resize a file with broken bitmaps
-            _remove_broken_bitmaps(helper, found["lower"])
         job = {"job-id": _JOB, "base-node": "lower", "auto-dismiss": False}
         ask_qemu(helper, "block-commit", device="upper", **job)
         # QEMU flushes the lower file before it says that it is ready.
@@ -83,8 +92,9 @@ async def commit(
         ask_qemu(helper, "block-job-cancel", device=_JOB)  # completing it would change a header
         _await_job(helper, "concluded", cancelled, note)
         ask_qemu(helper, "job-dismiss", id=_JOB)
-        if not grows:
-            _remove_broken_bitmaps(helper, found["lower"])
+        for bitmap in continued:  # empty: the top file has its marks
+            new = {"name": bitmap["name"], "granularity": bitmap["granularity"], "persistent": True}
+            ask_qemu(helper, "block-dirty-bitmap-add", node="lower", **new)
         for node in ("upper", "lower"):
             ask_qemu(helper, "blockdev-del", **{"node-name": node})
 
@@ -176,8 +186,12 @@ def _helper(
         end_helper(connection, name, LIVE_HELPER_PREFIX)
 
 
-def _prepare_guest(guest: libvirt.virDomain, merge: Merge) -> None:
-    """Check that the merge is invisible to the guest, and save the files' dirty bitmaps."""
+def _prepare_guest(guest: libvirt.virDomain, merge: Merge) -> list[Mapping[str, Any]]:
+    """Check that the merge is invisible to the guest, and save the files' dirty bitmaps.
+
+    Return the bitmaps that the lower file still needs: libvirt takes a checkpoint for broken if a
+    file between its first one and the top file lacks it.
+    """
     nodes = nodes_by_volume(guest)
     lower, upper = nodes.get(merge.lower), nodes.get(merge.upper)
     tops = (device["inserted"] for device in ask_qemu(guest, "query-block") if "inserted" in device)
@@ -200,9 +214,16 @@ def _prepare_guest(guest: libvirt.virDomain, merge: Merge) -> None:
     if any(_details(n).get("bitmaps") and not n.get("dirty-bitmaps") for n in (upper, lower)):
         # QEMU loads them when the guest first runs, and the top file would then lack their marks.
         raise HypervisorError("the guest arrived paused and has not run since: resume it")
-    # Those of the lower file too: a helper that is killed breaks them.
     for node in (upper, lower):
         copy_bitmaps_to_top(guest, node, top)
+    below = nodes.get(name_in(lower["image"].get("backing-filename", "")), {})
+    needed = _intact(top).keys() & _intact(below).keys()
+    return [bitmap for name, bitmap in _intact(lower).items() if name in needed]
+
+
+def _intact(node: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
+    bitmaps = node.get("dirty-bitmaps", ())
+    return {each["name"]: each for each in bitmaps if "name" in each and is_intact(each)}
 
 
 def _details(node: Mapping[str, Any]) -> Mapping[str, Any]:
@@ -218,18 +239,6 @@ def _files_below(image: Mapping[str, Any]) -> Iterator[str]:
 def _open(helper: libvirt.virDomain, node: str, path: str, options: Mapping[str, object]) -> None:
     file = {"driver": "file", "filename": path, "locking": "off"}
     ask_qemu(helper, "blockdev-add", driver="qcow2", file=file, **{"node-name": node, **options})
-
-
-def _remove_broken_bitmaps(helper: libvirt.virDomain, node: Mapping[str, Any]) -> None:
-    """Remove the bitmaps that a killed QEMU has left; the guest's top file accounts for them.
-
-    This frees the file's bitmap directory, which the guest's QEMU reads for every query of its
-    nodes. If a commit then puts data there, libvirt cannot begin a pivot, snapshot or backup.
-    """
-    for bitmap in node.get("dirty-bitmaps", ()):
-        if bitmap.get("inconsistent"):
-            name = bitmap["name"]
-            ask_qemu(helper, "block-dirty-bitmap-remove", node=node["node-name"], name=name)
 
 
 def _await_job(

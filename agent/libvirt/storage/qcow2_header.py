@@ -36,6 +36,9 @@ _BACKING_FORMAT = 0xE2792ACA
 # The rest of a version 3 header: disk size, encryption, L1 table, refcount table, snapshots and
 # feature bits, the binary logarithm of a refcount's bits, and the header's length.
 _REST = struct.Struct(">QIIQQI36xII")
+# The last byte of the autoclear features of version 3, and the bit that validates the bitmaps.
+_AUTOCLEAR_AT = 95
+_HAS_BITMAPS = 1
 
 
 def is_qcow2(head: bytes) -> bool:
@@ -118,6 +121,17 @@ def with_backing(head: bytes, path: str) -> bytes:
     header = _HEADER.pack(magic, version, begin, len(name), cluster_bits)
     padded = name.ljust(length, b"\0")
     return header + head[len(header) : begin] + padded + head[begin + len(padded) :]
+
+
+def without_bitmaps(head: bytes) -> bytes:
+    """Return a file's first bytes, changed so that QEMU ignores its bitmaps; empty if it has none.
+
+    QEMU then never frees their clusters.
+    """
+    backing_file(head)  # checks the format
+    if _HEADER.unpack_from(head)[1] < 3 or not head[_AUTOCLEAR_AT] & _HAS_BITMAPS:
+        return b""
+    return head[:_AUTOCLEAR_AT] + bytes([head[_AUTOCLEAR_AT] & ~_HAS_BITMAPS])
 
 
 def with_first_backing(head: bytes, path: str, format: str = "qcow2") -> bytes:

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from agent.hypervisor.disk_names import merge_guard
 from agent.hypervisor.disk_plan import CopyMode, Merge
 from agent.libvirt.disks import unlocked_merges
+from agent.libvirt.disks.disk_copies import ask_qemu
 from agent.libvirt.disks.file_pins import PIN_PREFIX
 from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX
 from shared.errors import DiskLocked, HypervisorError
@@ -189,6 +190,50 @@ async def test_merge_of_a_disk_that_has_grown(node: Node) -> None:
     await commit(node, B, A)
     await pivot(node, D, A, deletes=(C, B))
     assert data_of(node, D) == {20_000: 2}
+
+
+@only_on_libvirt
+@pytest.mark.parametrize("grows", [False, True])
+async def test_guest_still_reads_its_bitmaps_after_an_interrupted_commit_is_repeated(
+    node: Node, grows: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    await backup(node, 1, A)
+    node.write(1, 1)
+    await snapshot(node.driver, B)
+    if grows:
+        await node.driver.disks.resize(NAME, 1, "vda", 2)
+    written = {1: 1} | dict.fromkeys(range(2, 12, 2), 2)
+    for block in range(2, 12, 2):
+        node.write(block, 2)
+    await snapshot(node.driver, C)
+
+    def interrupt(domain: Any, command: str, **arguments: Any) -> Any:
+        if command == "block-commit":
+            ask_qemu(domain, "blockdev-del", **{"node-name": "upper"})
+            ask_qemu(domain, "blockdev-del", **{"node-name": "lower"})
+            raise HypervisorError("the merge was cancelled")
+        return ask_qemu(domain, command, **arguments)
+
+    with monkeypatch.context() as patch:
+        patch.setattr(unlocked_merges, "ask_qemu", interrupt)
+        with pytest.raises(HypervisorError, match="cancelled"):
+            await commit(node, B, A)
+    await commit(node, B, A)
+    await pivot(node, D, A, deletes=(C, B))
+    assert data_of(node, D) == written
+    if not grows:
+        assert await backup(node, 2, D) == (written, set(written))
+
+
+@only_on_libvirt
+async def test_checkpoint_that_begins_below_the_merged_files_stays_incremental(node: Node) -> None:
+    await backup(node, 1, A)
+    for block, name in enumerate((B, C, D), start=1):
+        node.write(block, 1)
+        await snapshot(node.driver, name)
+    await commit(node, C, B)
+    await pivot(node, E, B, deletes=(D, C))
+    assert await backup(node, 2, E) == ({1: 1, 2: 1, 3: 1}, {1, 2, 3})
 
 
 @only_on_libvirt

@@ -11,9 +11,10 @@ import pytest
 
 from agent.hypervisor.disk_plan import Merge
 from agent.libvirt.disks import unlocked_merges
+from agent.libvirt.storage.qcow2_header import PAGE_BYTES, empty_file
 from shared.errors import HypervisorError
 
-BITMAPS = [{"name": "backup-1"}]
+BITMAPS = [{"name": "backup-1", "recording": True}]
 
 
 def node(name: str, *, is_loaded: bool = True, below: str = "", **data: Any) -> dict[str, Any]:
@@ -49,26 +50,26 @@ def test_merge_that_would_lose_zeros_or_marked_changes_is_refused(
     assert copied == ([] if refusal else [upper, lower])
 
 
-@pytest.mark.parametrize("grows", [False, True])
-async def test_commit_does_not_overwrite_the_bitmap_directory_that_the_guest_reads(
-    grows: bool, monkeypatch: pytest.MonkeyPatch
+@pytest.mark.parametrize(
+    ("version", "autoclear", "written"), [(3, 3, 2), (3, 2, None), (2, 1, None)]
+)
+async def test_helper_does_not_find_the_bitmap_directory_that_the_guest_reads(
+    version: int, autoclear: int, written: int | None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    broken, commands = [{"name": "backup-1", "inconsistent": True}], []
-
-    def ask_qemu(_: object, command: str, **__: object) -> list[dict[str, Any]]:
-        commands.append(command)
-        return [
-            {"node-name": "lower", "image": {"virtual-size": 1}, "dirty-bitmaps": broken},
-            {"node-name": "upper", "image": {"virtual-size": 1 + grows}},
-        ]
+    head, steps = bytearray(empty_file(2**30)[:PAGE_BYTES]), []
+    head[7], head[95] = version, autoclear
 
     async def in_helper(*arguments: Any) -> None:
-        arguments[-1](Mock(), asyncio.Event())
+        await asyncio.to_thread(arguments[-1], Mock(), asyncio.Event())
 
+    store = Mock(read=AsyncMock(return_value=bytes(head)))
+    store.write_header = AsyncMock(side_effect=lambda *call: steps.append(call))
     for name in ("check_generation", "_prepare_guest", "pin", "_await_job"):
-        monkeypatch.setattr(unlocked_merges, name, Mock())
-    monkeypatch.setattr(unlocked_merges, "ask_qemu", ask_qemu)
+        monkeypatch.setattr(unlocked_merges, name, Mock(return_value=[]))
+    monkeypatch.setattr(unlocked_merges, "ask_qemu", lambda *call, **_: steps.append(call[1]))
     monkeypatch.setattr(unlocked_merges, "_in_helper", in_helper)
+    monkeypatch.setattr(unlocked_merges, "store_of", lambda *_: store)
     pools = Mock(target=AsyncMock(return_value=Path("/pool")))
     await unlocked_merges.commit(Mock(), pools, "vm", 1, "default", Merge("vda", "b", "a"), Mock())
-    assert (commands.index("block-dirty-bitmap-remove") < commands.index("block-commit")) is grows
+    expected = [] if written is None else [("a", head[:95] + bytes([written]))]
+    assert steps[: steps.index("blockdev-add")] == expected
