@@ -9,6 +9,7 @@ from agent.fence import Fence
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.hypervisor.disks import read_pools
 from agent.storage.disk_changes import DiskChanges
+from shared.derived.disk_merges import possible_tops
 from shared.derived.vm_properties import files_of
 from shared.errors import (
     DiskElsewhere,
@@ -41,8 +42,9 @@ async def answer_revert_query(
         pools = await read_pools(changes.port, desired)
         merged = {file.name for file in changes.outcome(desired.vm_id).merged}
         blockers += _missing_files(desired, snapshot, pools, merged)
-        drift = await DriftGuard(changes.port, fence).compare(desired)
-        check(desired, drift.foreign_files or (), runs=drift.runs)
+        if not changes.pivots.is_open(desired):  # its new file would be taken for another tool's
+            drift = await DriftGuard(changes.port, fence).compare(desired)
+            check(desired, drift.foreign_files or (), runs=drift.runs)
         blockers += _foreign_overlays(desired, snapshot, pools)
     except (PoolSilent, DiskElsewhere) as error:
         blockers.append(FieldError("", error.code, str(error)))
@@ -59,7 +61,8 @@ def _missing_files(
     present = files_of(desired.vm_id, desired.spec, desired.disks)
     for disk, chain in zip(desired.spec.disks, present, strict=True):
         for name in saved.get(disk.name, chain).files:
-            if name not in pools[disk.pool].sizes_bytes and name not in merged:
+            names = possible_tops(desired.disks, name)
+            if pools[disk.pool].sizes_bytes.keys().isdisjoint(names) and name not in merged:
                 why = f"volume {name!r} of disk {disk.name!r} is missing in pool {disk.pool!r}"
                 yield FieldError("", DiskMissing.code, f"{why}: put it back, or restore a backup")
 

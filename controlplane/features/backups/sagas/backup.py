@@ -113,6 +113,12 @@ async def _undo_admit(context: StepContext) -> Outcome:
 async def _prepare(context: StepContext) -> Outcome:
     """Start the vault's job, and wait until the vault is ready for the disks."""
     vm, journal = _claimed(context)
+    if vm.disks.pivot is not None:  # the claim makes the node conclude it at once
+        _check_node(context, journal)
+        why = "the VM's node has not reported the newest files of its disks"
+        if context.is_over_limit(OPEN_LIMIT):
+            raise StepFailed(problem("disks_not_opened", why, retryable=True))
+        return await poll_again(why)
     vault = vault_of(context, journal.target)
     state = await _vault_job(context, vault, _save_request(context, vm, journal))
     if isinstance(state, NovacronError):

@@ -10,11 +10,14 @@ from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.storage.pivots import COPY_LIMIT_S, was_made
+from agent.storage.revert_checks import answer_revert_query
 from shared.errors import HypervisorError
 from shared.messages.protocol import Intent, VmReport
+from shared.messages.queries import Query, QueryKind, RevertCheck
 from shared.model import ObservedPower
 from shared.parts.attachments import DiskState
 from shared.parts.disk_moves import DiskPivot, PivotRequest, PivotResult
+from shared.runtime.codec import unpack
 from tests.worlds.agent.agent_world import VM, Node, node
 from tests.worlds.agent.merges import RUNS, A, B, C, D, E, file, merge_slowly, recorded, run_on
 
@@ -56,6 +59,37 @@ async def test_pivot_deletes_the_old_top_file_before_the_guest_resumes() -> None
         assert report.pivot_result == PivotResult(change=4, is_made=True)
         assert (report.power, report.merged_files) == (ObservedPower.RUNNING, (file(B),))
         assert (set(await it.driver.volumes("default")), seen(it)) == ({A, C, E}, data)
+
+
+async def test_deletion_is_durable_before_the_guest_resumes(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with node() as it:
+        await await_request(it)
+        delete, synced = it.driver.delete_volume, []
+
+        async def noted(pool: str, volume: str, *, durable: bool = False) -> None:
+            if durable:
+                synced.append((volume, it.power()))
+            await delete(pool, volume)
+
+        monkeypatch.setattr(it.driver, "delete_volume", noted)
+        await grant(it)
+        assert synced[:1] == [(D, ObservedPower.PAUSED)]
+
+
+@pytest.mark.parametrize("call", ["begin_copy", "delete_volume"])
+async def test_open_pivot_does_not_block_a_revert(call: str) -> None:
+    async with node() as it:
+        await await_request(it)
+        it.hooks.hold_after[call] = asyncio.Event()
+        saved = recorded(snapshot=(A, B, C, D)).snapshots[0]  # requested during the pivot
+        disks = replace(GRANTED, snapshots=(*GRANTED.snapshots, replace(saved, id="s-2")))
+        await grant(it, disks)
+        it.hooks.hold_after.clear()
+        query = Query(id="q", kind=QueryKind.REVERT, vm_id=VM, domain_name=VM, payload=b"s-2")
+        answer = await answer_revert_query(it.vms.disks.changes, it.fence, it.agent.desired, query)
+        assert unpack(answer, RevertCheck).blockers == ()
 
 
 async def test_guest_stays_paused_until_its_old_file_is_deleted_or_the_record_is_updated() -> None:

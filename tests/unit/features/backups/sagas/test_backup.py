@@ -19,6 +19,7 @@ from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import ObservedPower, OperationState
 from shared.parts.cluster.settings import BackupSlots
+from shared.parts.disk_moves import PivotRequest, PivotResult
 from shared.records.backups import BackupMode, checkpoint_name
 from shared.records.cluster import Cluster
 from tests.worlds.core.world import BORN, CELL, USER
@@ -95,6 +96,25 @@ async def test_a_revert_is_noted_for_the_next_backup() -> None:
     snapshot = world.vm(world.db).disks.snapshots[0]
     world.commit(RevertVm(vm_id=world.db, snapshot_id=snapshot.id, by=USER))
     assert world.vm(world.db).disks.rewound == number + 1 > world.series().base_change
+
+
+@pytest.mark.parametrize("is_reported", [True, False])
+async def test_backup_waits_for_the_result_of_a_pivot(is_reported: bool) -> None:
+    world, runs = BackupWorld(), ObservedPower.RUNNING
+    world.commit(TakeSnapshot(vm_id=world.db, name="before", quiesced=False, by=USER))
+    world.report(world.db, runs, disk_change=1)
+    world.report(world.db, runs, pivot_request=PivotRequest(disk="root", change=1))
+    pivot = world.vm(world.db).disks.pivot
+    assert pivot is not None
+    backup = asyncio.create_task(world.back_up())
+    await asyncio.sleep(30)
+    assert world.orders == []
+    if is_reported:
+        world.report(world.db, runs, pivot_result=PivotResult(change=2, is_made=True))
+    assert ((await backup).state is OperationState.SUCCEEDED) is is_reported
+    assert world.vm(world.db).status.backup is None
+    if is_reported:
+        assert world.orders[0].disks.files[0].files[-1] == pivot.new
 
 
 async def count_commits() -> int:
