@@ -107,8 +107,13 @@ async def test_the_agent_repeats_the_merge(libvirtd: LibvirtProcess, then: str) 
             libvirtd.start()
             await restart_agent(there)
         stopped = {"intent": Intent.STOP, "permitted": False, "may_merge": True}
-        how = stopped if then == "stay-stopped" else {"generation": 2}
-        there.want(disks=RECORDED, has_run=True, **how)
+        if then != "stay-stopped":
+            there.want(disks=RECORDED, has_run=True, generation=2)
+            await there.until(lambda report: report.power is ObservedPower.RUNNING)
+            (disk,) = await there.driver.disks.attached(VM, 2)
+            assert (disk.files, data_in(libvirtd, D)) == (FILES, expected)
+            stopped["generation"] = 2  # a merge under the guest would need a leader for its pivot
+        there.want(disks=RECORDED, has_run=True, **stopped)
         await there.until(lambda report: report.merged_files)
         assert B not in await there.driver.volumes("default")
         assert data_in(libvirtd, D) == expected

@@ -317,6 +317,7 @@ async def test_guard_file_keeps_a_second_helper_out_of_a_shared_pool(
     assert merge_guard(NAME) not in await driver.volumes("shared")
 
 
-def hold(has_begun: threading.Event, may_end: threading.Event) -> None:
+def hold(has_begun: threading.Event, may_end: threading.Event) -> list[object]:
     has_begun.set()
     may_end.wait(60)
+    return []  # no bitmaps to continue
