@@ -14,6 +14,7 @@ from tests.contract.agent_guest import AGENT_CMDLINE
 from tests.lab.containers.full_node import FullNode
 from tests.lab.guests.guest_image import INITRD_NAME, KERNEL_NAME, QUICK_BOOT
 from tests.lab.guests.numbered_blocks import require_all
+from tests.lab.guests.obeying_guest import NOT_RUNNING
 from tests.lab.layout import LabError
 from tests.machines.emulator import POLL_S, Machine, wait_for
 
@@ -136,4 +137,14 @@ class Guest:
     def _ask(self, command: str, **arguments: object) -> Any:
         request = shlex.quote(json.dumps({"execute": command, "arguments": arguments}))
         virsh = f"virsh qemu-agent-command --timeout 300 {self.vm.domain_name} {request}"
-        return json.loads(self.machine.run(virsh))["return"]
+
+        def answer() -> str | None:
+            try:
+                return self.machine.run(virsh)
+            except LabError as error:
+                state = self.machine.run(f"virsh domstate {self.vm.domain_name}").strip()
+                if NOT_RUNNING in str(error) and state in ("paused", "running"):
+                    return None
+                raise
+
+        return json.loads(wait_for(answer, f"{self.vm.name} to resume"))["return"]

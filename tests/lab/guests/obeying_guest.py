@@ -34,6 +34,9 @@ USED_MIB = 24
 AGENT_LIMIT_S = 120.0
 COMMAND_LIMIT_S = 120.0
 POLL_S = 0.1
+# A merge pauses the guest for its pivot, and libvirt then refuses commands for the guest's agent.
+NOT_RUNNING = "domain is not running"
+PAUSE_LIMIT_S = 20.0
 
 
 def obeying_vm(
@@ -97,8 +100,17 @@ class ObeyingGuest:
 
     def _ask(self, command: str, **arguments: object) -> Any:
         asked = json.dumps({"execute": command, "arguments": arguments})
-        said = virsh(self.node, "qemu-agent-command", "--timeout", "20", self.domain, asked)
-        return json.loads(said)["return"]
+        deadline = time.monotonic() + PAUSE_LIMIT_S
+        while True:
+            try:
+                said = virsh(self.node, "qemu-agent-command", "--timeout", "20", self.domain, asked)
+                return json.loads(said)["return"]
+            except LabError as error:
+                if NOT_RUNNING not in str(error) or time.monotonic() > deadline:
+                    raise
+                if virsh(self.node, "domstate", self.domain).strip() not in ("paused", "running"):
+                    raise
+            time.sleep(POLL_S)
 
 
 def checksum_of(disk: Path, scratch: Path) -> str:
