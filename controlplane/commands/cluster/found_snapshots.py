@@ -52,7 +52,7 @@ def is_newer(copy: RecordCopy, vm: Vm, node_name: str) -> bool:
     standby copy has other disks in its record copy, and no snapshots.
     """
     recorded = all_files(vm.id, vm.spec, vm.disks)
-    if max(change_of_file(file.name) for file in recorded) > copy.vm.disks.change:
+    if any(change_of_file(file.name) > copy.vm.disks.change for file in recorded):
         return False
     return copy.node == node_name or _lowest_files(copy.vm) == _lowest_files(vm)
 
