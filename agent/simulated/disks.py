@@ -191,7 +191,7 @@ class SimulatedDisks:
             if not file or (lower, upper) not in pairwise(self._open_chain(domain, file)[:-1]):
                 raise HypervisorError(f"{upper!r} is no backing file of disk {merge.target}")
             self._start_helper(name, pool, lower, upper)
-            storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))
+            storage.pool(pool)[lower] = max(storage.pool(pool)[name] for name in (lower, upper))
             blocks = sorted(storage.content(pool, upper).blocks.items())
             storage.content(pool, lower).blocks |= dict(blocks[1::2])
 
@@ -250,7 +250,7 @@ class SimulatedDisks:
             running = (domain for domain in self._domains.values() if domain.is_active())
             if any(lower in storage.chain(f) for each in running for f in each.disks.values()):
                 raise DiskLocked(f"volume {lower!r} is locked by a guest")
-            storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))
+            storage.pool(pool)[lower] = max(storage.pool(pool)[name] for name in (lower, upper))
             blocks = sorted(storage.content(pool, upper).blocks.items())
             storage.content(pool, lower).blocks |= dict(blocks[::2])
 

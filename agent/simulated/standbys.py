@@ -102,7 +102,7 @@ class SimulatedStandbys:
             running = (domain for domain in self._state.domains.values() if domain.is_active())
             if any(lower in storage.chain(f) for each in running for f in each.disks.values()):
                 raise HypervisorError(f"volume {lower!r} is locked by a guest")
-            storage.pool(pool)[lower] = max(storage.pool(pool)[each] for each in (lower, upper))
+            storage.pool(pool)[lower] = max(storage.pool(pool)[name] for name in (lower, upper))
             blocks = sorted(storage.content(pool, upper).blocks.items())
             storage.content(pool, lower).blocks |= dict(blocks[::2])
 

@@ -223,7 +223,7 @@ def _prepare_guest(guest: libvirt.virDomain, merge: Merge) -> list[Mapping[str, 
 
 def _intact(node: Mapping[str, Any]) -> dict[str, Mapping[str, Any]]:
     bitmaps = node.get("dirty-bitmaps", ())
-    return {each["name"]: each for each in bitmaps if "name" in each and is_intact(each)}
+    return {bitmap["name"]: bitmap for bitmap in bitmaps if "name" in bitmap and is_intact(bitmap)}
 
 
 def _details(node: Mapping[str, Any]) -> Mapping[str, Any]:
