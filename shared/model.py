@@ -16,6 +16,13 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import force_setattr
 
+from shared.enums import AttemptState as AttemptState
+from shared.enums import NodeState as NodeState
+from shared.enums import ObservedPower as ObservedPower
+from shared.enums import OperationState as OperationState
+from shared.enums import Power as Power
+from shared.enums import StepState as StepState
+from shared.enums import VmPhase as VmPhase
 from shared.errors import FieldError
 from shared.journals.backups import BackupClaim
 from shared.journals.fencing import PoolLoss
@@ -79,7 +86,6 @@ from shared.parts.spec_parts import (
 from shared.parts.taints import Taint
 from shared.text.mac_addresses import MacText, plain_mac
 from shared.text.names import Labels, Name, OneLine
-from shared.text.open_enum import OpenEnum
 
 # Level 2 (0.2.0): sagas, migration claims, leftovers. Level 3 (0.4.0): images, volumes, networks.
 # Level 4 (0.5.0): CPU models, CDs, hot-plug ports, power devices, tenants and accounts. Level 5
@@ -88,86 +94,6 @@ from shared.text.open_enum import OpenEnum
 # (0.8.0): those that are new in 0.8. Older readers would silently drop them.
 SCHEMA_LEVEL = 7
 DEFAULT_TENANT = "default"
-
-
-class Power(OpenEnum):
-    """The desired power state of a VM."""
-
-    RUNNING = "running"
-    PAUSED = "paused"
-    STOPPED = "stopped"
-    UNKNOWN = "unknown"
-
-
-class ObservedPower(OpenEnum):
-    """The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
-
-    SHUT_OFF means that the guest powered itself off; STOPPED, that it was stopped from outside or
-    never started; FAILED, that libvirt refused to start it.
-    """
-
-    ABSENT = "absent"
-    RUNNING = "running"
-    PAUSED = "paused"
-    STOPPED = "stopped"
-    SHUT_OFF = "shut_off"
-    CRASHED = "crashed"
-    FAILED = "failed"
-    UNKNOWN = "unknown"
-
-
-class VmPhase(OpenEnum):
-    """The phase shown to users; it is derived from the record."""
-
-    PENDING = "Pending"
-    STARTING = "Starting"
-    RUNNING = "Running"
-    PAUSED = "Paused"
-    STOPPING = "Stopping"
-    STOPPED = "Stopped"
-    CRASHED = "Crashed"
-    DELETING = "Deleting"
-    GONE = "Gone"
-    UNKNOWN = "Unknown"
-
-
-class AttemptState(OpenEnum):
-    """The state of one attempt to run a VM on one node."""
-
-    PERMITTED = "permitted"
-    RUNNING = "running"
-    ENDED = "ended"
-    UNKNOWN = "unknown"
-
-
-class NodeState(OpenEnum):
-    """The state of a node's heartbeats; SILENT never means that its guests have stopped."""
-
-    READY = "ready"
-    SILENT = "silent"
-    UNKNOWN = "unknown"
-
-
-class OperationState(OpenEnum):
-    PENDING = "pending"
-    RUNNING = "running"
-    SUCCEEDED = "succeeded"
-    FAILED = "failed"
-    CANCELLING = "cancelling"
-    CANCELLED = "cancelled"
-    UNKNOWN = "unknown"
-
-
-class StepState(OpenEnum):
-    """``running`` is written before a step's first side effect, ``undoing`` before its undo's."""
-
-    PENDING = "pending"
-    RUNNING = "running"
-    DONE = "done"
-    FAILED = "failed"
-    UNDOING = "undoing"
-    UNDONE = "undone"
-    UNKNOWN = "unknown"
 
 
 class Term(Struct, frozen=True, order=True, array_like=True):
