@@ -34,6 +34,7 @@ from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
 from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, Port, UnconfirmedTop
 from shared.parts.cloud_instance import CloudInstance
+from shared.parts.cluster.maintenance import NodeMaintenance
 from shared.parts.containers import ContainerSpec, NextImage, ProgramStatus
 from shared.parts.cpu_models import CpuModel
 from shared.parts.deletion import Deletion
@@ -335,6 +336,8 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     resume: PendingResume | None = None
     growth_limits: GrowthLimits | None = None
     start_order: StartOrder | None = None
+    # The guest that is shut down for maintenance: its end does not change the desired power.
+    held_generation: int = 0
 
 
 class Vm(Record, frozen=True, kw_only=True):
@@ -439,6 +442,7 @@ class Node(Record, frozen=True, kw_only=True):
     acknowledged: dict[str, str] = {}
     watchdog: NodeWatchdog | None = None
     pool_loss: PoolLoss | None = None
+    maintenance: NodeMaintenance | None = None
 
     @property
     def is_off(self) -> bool:

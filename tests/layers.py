@@ -113,6 +113,14 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/watchdog": ("controlplane.sagas.context", "novacron_watchdog", "shared"),
     # The question to nodes, and the rules of fencing.
     "controlplane/features/pool_loss": ("controlplane.sagas.context", "shared"),
+    # Pure: the plan, the fate of each guest, a node's health, and the next step of its update.
+    "controlplane/features/maintenance": (
+        "controlplane.commands.node.maintenance",
+        "controlplane.fencing.rules",
+        "controlplane.scheduler",
+        "controlplane.state.cluster_state",
+        "shared",
+    ),
     "controlplane/features/ovn": (
         "controlplane.commands.network",
         "controlplane.commands.resources.ovn_networks",

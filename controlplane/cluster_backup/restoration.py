@@ -18,6 +18,7 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.format import Header
 from controlplane.commands.audit_chain import AUDIT_LEVEL, end_at, first_after_restore
 from controlplane.commands.cluster.restored_vm import restored_deleted, restored_vm
+from controlplane.commands.node.maintenance import restored_mark, restored_run
 from controlplane.commands.rebalance_journal import all_closed
 from controlplane.commands.sagas import is_past_return
 from controlplane.store import keys
@@ -39,6 +40,7 @@ from shared.records.deleted import Deleted
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 from shared.records.identity import LoginLink, Session
 from shared.records.imports import Import, is_import_id
+from shared.records.maintenance import MaintenanceRun
 from shared.records.peering.recovery import RecoveryMember
 from shared.records.volumes import Volume
 from shared.runtime.codec import pack, unpack
@@ -154,6 +156,8 @@ class _RestorationBuilder:
             self._puts.append(Put(key, pack(replace(record, read_only=True))))
         elif isinstance(record, RecoveryMember):
             self._puts.append(Put(key, pack(record.lasting)))
+        elif isinstance(record, MaintenanceRun):
+            self._puts.append(Put(key, pack(restored_run(record))))
         elif isinstance(record, Import):
             # Its old guest may have run since.
             self._puts.append(Put(key, pack(replace(record, rest="", confirmed_at=None))))
@@ -191,6 +195,7 @@ class _RestorationBuilder:
             state=NodeState.SILENT,
             state_since=self._now,
             recovery=NodeRecovery(),
+            maintenance=restored_mark(node),
         )
 
     def _operation(self, operation: Operation) -> Operation:
@@ -229,6 +234,7 @@ class _RestorationBuilder:
                 earlier=() if before is None else before.gaps[-EARLIER_GAPS_MAX:],
             ),
             clock_doubt=None,
+            shutdown=None,
         )
         audit, *others = self._history(cluster)
         assert isinstance(audit, AuditRecord), "the restore itself comes first"

@@ -166,6 +166,7 @@ _LISTED: dict[str, OnFirstUse | None] = {
         sagas=("node.watchdog_test",),
     ),
     "pool_loss": OnFirstUse(some_records={Node: _may_lack_a_pool}, sagas=("node.pool_fence",)),
+    "maintenance": OnFirstUse(),
 }
 
 

@@ -10,6 +10,7 @@ moved them meanwhile, and chooses one action for each:
 
 The drain succeeds only when no VM has a guest or files on the node, and no VM depends on the node's
 standby copies. When all remaining VMs must stay, the drain fails and the node stays cordoned.
+The drain of a maintenance run moves only guests: stopped VMs and standby copies stay.
 """
 
 from __future__ import annotations
@@ -29,6 +30,7 @@ from controlplane.commands.node.drains import (
     move_vm,
     note_ends,
     note_left,
+    to_move,
     uncordon_again,
 )
 from controlplane.commands.sagas import is_past_return, unchanged
@@ -59,6 +61,7 @@ from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled, unruled
 from shared.derived.live_changes import change_tie
+from shared.derived.maintenance import unfinished_work
 from shared.derived.problems import problem
 from shared.derived.start_order import start_wait
 from shared.derived.states import vm_phase
@@ -129,9 +132,10 @@ async def _evacuate(context: StepContext) -> Outcome:
     node = context.state.nodes[operation.target].record
     if _gateways_are_moving(context, node):
         return Waits("the gateways of routers move first")
-    vms = [context.state.vms[vm_id].record for vm_id in context.state.vm_ids_on(node.id)]
+    journal = journal_of(operation)
+    vms = to_move(journal, node, (stored.record for stored in context.state.vms_on(node.id)))
     if not vms:
-        copied = copy_actions(context, node)
+        copied = [] if journal.run else copy_actions(context, node)
         return _report_remaining(context, node, copied) if copied else Done(drained)
     if context.is_off(node.id):
         raise StepFailed(_lost(node))
@@ -168,7 +172,8 @@ async def _evacuate(context: StepContext) -> Outcome:
     for vm, action in chosen:  # After the migrations: asking a node may be slow.
         if action.kind is DrainActionKind.RELEASE:
             return await release_stopped(context, vm, action.new_node)
-    return _report_remaining(context, node, [*chosen, *copy_actions(context, node)])
+    copied = [] if journal.run else copy_actions(context, node)
+    return _report_remaining(context, node, [*chosen, *copied])
 
 
 def _gateways_are_moving(context: StepContext, node: Node) -> bool:
@@ -261,7 +266,9 @@ def _choose_action(
     """Return the next action for a VM that has a guest or files on the node."""
     journal = journal_of(context.operation)
     here = vm.status.node == node.id
-    if here and vm.id in journal.skip:
+    if journal.run and vm.status.migration is None and (work := unfinished_work(vm, node)):
+        return DrainAction(DrainActionKind.STAY if is_arriving(vm) else DrainActionKind.WAIT, work)
+    if here and vm.id in journal.skip and not journal.run:
         return DrainAction(DrainActionKind.STAY, "the drain was asked to skip it")
     if vm.status.unproven is not None:
         return DrainAction(DrainActionKind.WAIT, unknown_node(vm))

@@ -23,6 +23,7 @@ from shared.derived.vm_properties import (
     disks_change,
     is_held_for_revert,
     is_job,
+    is_told_to_stop,
     is_watched,
     may_run_elsewhere,
     ports_of,
@@ -135,7 +136,7 @@ def _owned(versioned: Versioned[Vm], node: Node, term: Term) -> Desired:
         desired = _message(versioned, node, term, intent, vm.status.generation)
         variables = vm.uefi_variables if intent is Intent.RELEASE else b""
         return replace(desired, uefi_variables=variables)
-    power = Power.STOPPED if is_held_for_revert(vm) else vm.spec.power
+    power = Power.STOPPED if is_held_for_revert(vm) or is_told_to_stop(vm) else vm.spec.power
     intent = Intent.REMOVE if vm.deleting else _INTENTS.get(power, Intent.UNKNOWN)
     if vm.deletion is not None and switches_pool(vm):
         intent = Intent.STOP  # Only the node knows which copy to keep, and forgets that at removal.

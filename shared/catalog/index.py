@@ -33,6 +33,7 @@ from shared.catalog import (
     webhooks,
 )
 from shared.catalog.fencing import watchdog
+from shared.catalog.hosts import maintenance
 from shared.catalog.peering import peers, recovery
 from shared.catalog.tables import Catalog
 
@@ -41,6 +42,6 @@ MODULES = (
     *(library, identity, sign_on, vms, nodes, cluster, health, alerts, backups, standbys),
     *(imports, costs, webhooks, security_groups, routers, vm_groups, schedules, pools),
     *(federation, clouds, policies, ovn, certificate, expiry, forecast, rebalance),
-    *(recommendations, selftest, undelete, exports, peers, recovery, watchdog),
+    *(recommendations, selftest, undelete, exports, peers, recovery, watchdog, maintenance),
 )
 CATALOG = Catalog({module.__name__.rpartition(".")[2]: module.ENTRIES for module in MODULES})

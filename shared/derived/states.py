@@ -14,7 +14,9 @@ from shared.derived.start_order import start_wait
 from shared.derived.vm_properties import (
     is_being_released,
     is_displaced,
+    is_held_for_maintenance,
     is_held_for_revert,
+    is_told_to_stop,
     is_watched,
     settings_hold,
     start_hold,
@@ -267,7 +269,7 @@ def vm_phase(vm: Vm) -> VmPhase:
     wanted = vm.spec.power is not Power.STOPPED
     if attempt is None or attempt.state is AttemptState.ENDED:
         return _phase_when_stopped(vm, wanted)
-    if not wanted or is_held_for_revert(vm):
+    if not wanted or is_held_for_revert(vm) or is_told_to_stop(vm):
         return VmPhase.STOPPING
     if attempt.state is AttemptState.PERMITTED:
         return VmPhase.STARTING
@@ -277,7 +279,7 @@ def vm_phase(vm: Vm) -> VmPhase:
 def _phase_when_stopped(vm: Vm, wanted: bool) -> VmPhase:
     if not wanted:
         return VmPhase.STOPPED
-    if vm.status.node is None:
+    if vm.status.node is None or is_held_for_maintenance(vm):
         return VmPhase.PENDING
     if vm.status.crashes:
         return VmPhase.CRASHED

@@ -13,6 +13,7 @@ from shared.model import AttemptState, Condition, DiskSpec, NicSpec, Power, Vm, 
 from shared.parts.adoption import AdoptionStage
 from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile, Port, bare_address
 from shared.parts.containers import ProgramStatus
+from shared.parts.guest_requests import RequestKind
 from shared.parts.next_size import NextSize
 from shared.runtime.ids import looks_like_id, mac_address
 
@@ -273,6 +274,18 @@ def settings_hold(vm: Vm) -> str:
 def is_held_for_revert(vm: Vm) -> bool:
     """Return whether a VM's guest has to be off, whatever its desired power, until a revert."""
     return vm.status.backup is not None and vm.status.backup.reverts
+
+
+def is_held_for_maintenance(vm: Vm) -> bool:
+    """Return whether a VM's latest guest is shut down for maintenance, or has been."""
+    return 0 < vm.status.held_generation == attempt_generation(vm)
+
+
+def is_told_to_stop(vm: Vm) -> bool:
+    """Return whether a held guest has its shutdown request; without one it would be destroyed."""
+    if not is_held_for_maintenance(vm) or (request := vm.request) is None:
+        return False
+    return request.kind is RequestKind.SHUTDOWN and request.generation == attempt_generation(vm)
 
 
 def backup_tie(vm: Vm) -> str:

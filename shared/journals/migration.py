@@ -206,7 +206,8 @@ class DrainJournal(Struct, frozen=True, kw_only=True, tag="drain", gc=False):
 
     ``total`` is how many VMs the node had when the drain began. ``refused`` are stopped VMs that
     stay because their new node refused them; none is tried twice. ``unanswered`` are nodes that
-    have not responded yet.
+    have not responded yet. A maintenance ``run``'s drain moves only guests, and succeeds without
+    the skipped ones. ``auto_converge`` and ``max_downtime_ms`` apply to its migrations.
     """
 
     reason: str = ""
@@ -217,3 +218,6 @@ class DrainJournal(Struct, frozen=True, kw_only=True, tag="drain", gc=False):
     left: tuple[VmLeft, ...] = ()
     refused: tuple[VmLeft, ...] = ()
     unanswered: tuple[Unanswered, ...] = ()
+    run: str = ""
+    auto_converge: bool = False
+    max_downtime_ms: int = 0

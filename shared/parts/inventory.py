@@ -136,7 +136,8 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     which guests wait for their I/O, each ``unresponsive`` or ``full``. ``limits_cpu`` and
     ``limits_nics``: it can enforce these limits of VMs. ``ksm``: KSM runs, or has merged pages.
     ``copies_directly``: it has ``novacron-files.socket``. ``machine_type`` is that of new guests.
-    ``has_watchdog``: ``novacron-watchdog`` is installed.
+    ``has_watchdog``: ``novacron-watchdog`` is installed. ``needs_reboot``: an update of its
+    packages asks for a reboot.
     """
 
     cpus: int
@@ -179,3 +180,4 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     copies_directly: bool = False
     has_watchdog: bool = False
     machine_type: str = ""
+    needs_reboot: bool = False

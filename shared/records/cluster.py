@@ -9,6 +9,7 @@ from msgspec import field
 from shared.model import SCHEMA_LEVEL, Record
 from shared.parts.cluster.balancer_status import BalancerStatus
 from shared.parts.cluster.image_catalog import CatalogSettings
+from shared.parts.cluster.maintenance import ClusterShutdown
 from shared.parts.cluster.rebalance_settings import RebalanceSettings
 from shared.parts.cluster.settings import (
     AuditSettings,
@@ -66,3 +67,4 @@ class Cluster(Record, frozen=True, kw_only=True):
     deleted_vms: DeletedVmSettings = DeletedVmSettings()
     cell_name: str = ""
     cell_labels: dict[str, str] = field(default_factory=dict)
+    shutdown: ClusterShutdown | None = None

@@ -168,6 +168,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             keep_added_nics(transaction, vm, copy, self.by)
         keep_filters(transaction, transaction.vm(vm.id), copy, self.by)
         vm = with_copied_changes(transaction.vm(vm.id), copy.vm, runs=runs)
+        if copy.vm.spec.power is not Power.STOPPED:
+            held = max(vm.status.held_generation, copy.vm.status.held_generation)
+            vm = replace(vm, status=replace(vm.status, held_generation=held))
         return vm if place is None else with_copied_snapshots(vm, copy, place.seen.node_name)
 
     def _missing_report(self, transaction: Transaction, vm: Vm, *, gone_too: bool) -> Node | None:
@@ -212,7 +215,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             vm = with_copied_image(transaction, vm, self.copy, place.seen.node_name, self.by)
         power, caveat = Power.STOPPED if settings_hold(vm) else vm.spec.power, ""
         found = place.seen.sighting
-        if found.power is ObservedPower.SHUT_OFF or found.is_undeleted:
+        is_held = 0 < vm.status.held_generation == place.seen.generation
+        if (found.power is ObservedPower.SHUT_OFF and not is_held) or found.is_undeleted:
             power = Power.STOPPED
         elif power is not Power.STOPPED and not place.sure:
             power = Power.STOPPED

@@ -131,6 +131,10 @@ def _purges_for_space(case: Case) -> bool:
     return case.kind is EffectKind.PURGE and deleted is not None and deleted.purge in causes
 
 
+def _is_maintenance(case: Case) -> bool:
+    return case.kind is EffectKind.STOP_GUEST and feature_of(case.command) == "maintenance"
+
+
 def _begins_run(case: Case) -> bool:
     return case.kind is EffectKind.BEGIN_RUN and case.hold.cause is HoldCause.RESTORE
 
@@ -171,6 +175,10 @@ EXEMPTIONS = (
     Exemption(
         _purges_for_space,
         "Deleted VMs must not fill a pool, and a node purges only what it knows as deleted, too.",
+    ),
+    Exemption(
+        _is_maintenance,
+        "A person has asked for the update or shutdown since the restore, and the guest returns.",
     ),
     Exemption(_begins_run, "Schedules still start VMs and take snapshots; each step is checked."),
 )

@@ -5,6 +5,7 @@ The functions below ``RequestDrain`` are effects of the steps in ``controlplane/
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from datetime import timedelta
 
 from msgspec import Struct
@@ -24,12 +25,14 @@ from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.commands.vm.unpinned_vms import left_node
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.maintenance import has_guest_on, unfinished_work
 from shared.derived.problems import named
 from shared.derived.standby_rules import same_node_notes
 from shared.derived.vm_properties import data_elsewhere
 from shared.errors import StateConflict
 from shared.journals.migration import DrainJournal, DrainTry, Unanswered, VmLeft
 from shared.model import AttemptState, Node, Operation, OperationState, Vm
+from shared.records.maintenance import MaintenanceRun, NodeOutcome
 from shared.records.network.routers import Router
 
 DRAIN = "node.drain"
@@ -50,9 +53,17 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
     steps: tuple[str, ...]
     no_return: frozenset[str]
     by: Author
+    run: str = ""
+    auto_converge: bool = False
+    max_downtime_ms: int = 0
 
     def decide(self, transaction: Transaction) -> str:
         node = transaction.node(self.node_id)
+        if node.maintenance is not None and node.maintenance.run != self.run:
+            raise StateConflict(
+                f"node {node.name!r} is being updated: wait until it is returned, or cancel the "
+                "run (novacron cluster roll --cancel RUN)"
+            )
         for operation in transaction.operations_on(node.id):
             if operation.kind == DRAIN and operation.undoing:
                 raise StateConflict(
@@ -62,6 +73,14 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
             if operation.kind == DRAIN:
                 self._check_same(transaction, operation)
                 return operation.id
+        journal = DrainJournal(
+            reason=self.reason,
+            skip=self.skip,
+            run=self.run,
+            auto_converge=self.auto_converge,
+            max_downtime_ms=self.max_downtime_ms,
+        )
+        total = len(to_move(journal, node, transaction.vms_on(node.id)))
         operation = new_saga(
             transaction,
             DRAIN,
@@ -71,11 +90,7 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
             no_return=self.no_return,
             by=self.by,
             within=DRAIN_DEADLINE,
-            journal=DrainJournal(
-                reason=self.reason,
-                skip=self.skip,
-                total=sum(1 for _ in transaction.vms_on(node.id)),
-            ),
+            journal=replace(journal, total=total),
         )
         open_saga(transaction, operation)
         transaction.audit(DRAIN, node.id, self.by)
@@ -94,6 +109,17 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
                 f"{', '.join(sorted(names)) or 'no VM'}: wait for it, or cancel it (novacron op "
                 f"cancel {in_progress.id}) and try again"
             )
+
+
+def to_move(journal: DrainJournal, node: Node, vms: Iterable[Vm]) -> list[Vm]:
+    """Return those of a node's VMs that a drain has to move, or to wait for."""
+    if not journal.run:
+        return list(vms)
+    return [
+        vm
+        for vm in vms
+        if unfinished_work(vm, node) or (has_guest_on(vm, node) and vm.id not in journal.skip)
+    ]
 
 
 def cordon_for(transaction: Transaction, operation: Operation) -> Operation:
@@ -221,14 +247,19 @@ def cancel_moves(transaction: Transaction, operation: Operation) -> Operation:
 
 
 def draining_nodes(state: ClusterState) -> set[str]:
+    """Return the ids of the nodes that are being drained, or updated."""
     sagas = (state.operations[saga_id].record for saga_id in state.saga_ids())
-    return {saga.target for saga in sagas if saga.kind == DRAIN and not saga.undoing}
+    drained_ids = {saga.target for saga in sagas if saga.kind == DRAIN and not saga.undoing}
+    runs = (stored.record for stored in state.all_of(MaintenanceRun))
+    nodes = (state.find(Node, id_) for run in runs for id_ in run.ids(NodeOutcome.ACTIVE))
+    marks = ((node.id, node.maintenance) for node in nodes if node and node.maintenance)
+    return drained_ids | {id_ for id_, mark in marks if mark.cordon_reason is not None}
 
 
 def drained(transaction: Transaction, operation: Operation) -> Operation:
     """Record that the node is empty. Raises StateConflict when it is not."""
     node = transaction.node(operation.target)
-    if any(True for _ in transaction.vms_on(node.id)):
+    if to_move(journal_of(operation), node, transaction.vms_on(node.id)):
         raise StateConflict(f"{node.name!r} is not empty")
     transaction.event("node.drained", node.id, Author(operation.by), name=node.name)
     journal = journal_of(operation)

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.admission import refusal_of, revoke_certificates
 from controlplane.commands.node.hardware import forget_hardware, record_hardware
+from controlplane.commands.node.maintenance import uncordon_marked, with_later_cordon
 from controlplane.commands.node.replacement import (
     NO_STATE,
     check_not_spared,
@@ -229,6 +230,11 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
 
     def decide(self, transaction: Transaction) -> str:
         node = transaction.node(self.node_id)
+        if node.maintenance is not None and node.maintenance.cordon_reason is not None:
+            if not self.cordoned:
+                uncordon_marked(transaction, node, self.by)
+                return node.id
+            transaction.put(node := with_later_cordon(node, self.reason, hands_off=self.hands_off))
         verb = "cordoned" if self.cordoned else "uncordoned"
         adds_hands_off = self.cordoned and self.hands_off and not node.hands_off
         if adds_hands_off:

@@ -38,6 +38,7 @@ from controlplane.commands.vm.next_size import (
     sized_for_start,
     without_untried_size,
 )
+from shared.derived.maintenance import start_ban
 from shared.derived.states import (
     ATTEMPT_TRANSITIONS,
     AttemptEvent,
@@ -131,6 +132,8 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         check_recovered(transaction, vm)
         check_start_unreserved(transaction, vm)
         node = transaction.node(vm.status.node)
+        if why := start_ban(transaction.cluster(), node, vm):
+            raise StateConflict(why)
         check_acknowledged(transaction, vm, node)
         if (memory := memory_for_start(vm)) is None:
             vm = sized_for_start(transaction, vm, self.check, self.by)

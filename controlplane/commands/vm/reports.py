@@ -26,7 +26,7 @@ from controlplane.commands.operations import (
 )
 from controlplane.commands.restored import is_of_before_restore
 from controlplane.commands.standby_series import with_copy_hint
-from controlplane.commands.start_order.queue import with_reported_answer
+from controlplane.commands.start_order.queue import queued, with_reported_answer
 from controlplane.commands.stop_proof import at_end, with_failed_start
 from controlplane.commands.tpm import has_firmware_state
 from controlplane.commands.tpm_reports import TpmUpload, observe_tpm, store_superseded, tpm_bytes
@@ -61,6 +61,7 @@ from shared.derived.vm_properties import (
     attempt_generation,
     condition,
     disks_change,
+    is_held_for_maintenance,
     is_held_for_revert,
     is_moving,
     is_watched,
@@ -364,6 +365,8 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         generation=report.generation,
         detail=_end_detail(vm, report),
     )
+    if is_held_for_maintenance(vm):
+        return queued(transaction, vm)
     if _is_end_wanted(vm) or falls_back:
         return vm
     if report.rebooted:
@@ -375,7 +378,8 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
 
 
 def _is_end_wanted(vm: Vm) -> bool:
-    return vm.spec.power is Power.STOPPED or vm.deleting or is_held_for_revert(vm)
+    is_held = is_held_for_revert(vm) or is_held_for_maintenance(vm)
+    return vm.spec.power is Power.STOPPED or vm.deleting or is_held
 
 
 def _after_reboot(vm: Vm) -> Vm:

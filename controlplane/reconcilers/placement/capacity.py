@@ -29,6 +29,7 @@ from controlplane.scheduler.request import (
 from controlplane.scheduler.reserved_capacity import reserved_capacity
 from controlplane.scheduler.snapshot import Snapshot, build_snapshot
 from controlplane.services.snapshot_cache import SnapshotCache, has_others
+from shared.derived.maintenance import start_ban
 from shared.derived.vm_properties import nodes_of
 from shared.errors import StateConflict
 from shared.journals.fencing import PoolFenceJournal
@@ -112,6 +113,8 @@ class Capacity(SnapshotCache):
         self, transaction: Transaction, vm: Vm, node_id: str, request: PlacementRequest
     ) -> None:
         node = self._as_trusted(transaction.node(node_id))
+        if request.bound_to == node_id and (why := start_ban(transaction.cluster(), node, vm)):
+            raise DoesNotFit(vm, node, (Reason(ReasonCode.CORDONED, why),))
         request = applied_to_node(self._state, vm, request, node)
         held = self._held_against(transaction, vm)
         snapshot = self._alone(transaction, node).with_held(held)

@@ -13,9 +13,11 @@ from controlplane.reconcilers.placement.capacity import Capacity, DoesNotFit
 from controlplane.reconcilers.placement.placement import RETRY_AFTER
 from controlplane.reconcilers.placement.unpinned_vms import SeekOtherNodes
 from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.maintenance import start_ban
 from shared.derived.start_order import is_in_stage
+from shared.derived.vm_properties import PLACED, condition
 from shared.errors import NotFound, StateConflict
-from shared.model import Vm
+from shared.model import Node, Vm
 from shared.parts.live.start_order import StartStage
 
 
@@ -67,7 +69,17 @@ class PermitStarts:
         held_back = timedelta() < pause <= RESTART_CAP
         if held_back or status.node is None or not self._term.sessions.trusts(status.node):
             return False
+        if self._knows_ban(stored.record):
+            return False
         return self._may_fit(stored.record, now) and not self._others.holds_back(stored.record)
+
+    def _knows_ban(self, vm: Vm) -> bool:
+        """Whether maintenance forbids a VM's start, and its record says so already."""
+        state = self._term.state
+        node = state.find(Node, vm.status.node or "")
+        if node is None or not (ban := start_ban(state.cluster(), node, vm)):
+            return False
+        return (placed := condition(vm, PLACED)) is not None and placed.message == ban
 
     def _may_fit(self, vm: Vm, now: datetime) -> bool:
         """Whether a VM was not refused, or something has changed that could help it."""

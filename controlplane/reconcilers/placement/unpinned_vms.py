@@ -35,7 +35,12 @@ from shared.derived.unpinned_vms import (
     nodes_that_failed,
     tie_to_node,
 )
-from shared.derived.vm_properties import PLACED, condition, keeps_reservation
+from shared.derived.vm_properties import (
+    PLACED,
+    condition,
+    is_held_for_maintenance,
+    keeps_reservation,
+)
 from shared.errors import NotFound, StateConflict
 from shared.journals.fencing import RESET_FOR_A_POOL
 from shared.model import Node, NodeState, Vm
@@ -132,6 +137,8 @@ class SeekOtherNodes:
         if stored is None or stored.record.is_off or not is_stopped(vm):
             return None
         node, placed = stored.record, condition(vm, PLACED)
+        if node.maintenance is not None and is_held_for_maintenance(vm):
+            return None
         if node.state is NodeState.READY and not self._term.sessions.trusts(node.id):
             return None  # It is about to connect to a new leader, or to be marked unreachable.
         why = self._why_not_here(vm, node, now)

@@ -1,0 +1,1 @@
+"""Rolling node updates, and the shutdown of the whole cluster; see README.md."""

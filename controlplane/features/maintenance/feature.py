@@ -1,0 +1,15 @@
+"""Registers rolling node updates, and the shutdown of the whole cluster."""
+
+from __future__ import annotations
+
+from controlplane.feature import Feature, TermSetup
+from controlplane.features.maintenance.reconcilers.rolls import AdvanceRuns
+
+
+def _on_term(setup: TermSetup) -> None:
+    replica = setup.replica
+    store, name = replica.resources.store, replica.settings.name
+    setup.run_periodically(AdvanceRuns(setup.term, setup.capacity, store, name, replica.replicas))
+
+
+FEATURE = Feature(name="maintenance", on_term=_on_term)

@@ -1,0 +1,1 @@
+"""Describes the features that maintain the machines of a cluster."""

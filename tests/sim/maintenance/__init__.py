@@ -1,0 +1,1 @@
+"""Rolling updates and shutdowns of simulated clusters."""
