@@ -19,6 +19,7 @@ image
 import
 import-source
 load-balancer
+maintenance-run
 network
 peer
 placement-rule
@@ -73,17 +74,20 @@ import.old_stopped import.started import.went_back
 import_source.changed import_source.created import_source.deleted
 load_balancer.backend_failing load_balancer.backend_healthy load_balancer.changed
 load_balancer.created load_balancer.deleted
+maintenance_run.cancelled maintenance_run.created maintenance_run.deleted maintenance_run.resumed
+maintenance_run.stopped maintenance_run.succeeded
 network.changed network.created network.deleted network.shared
 node.admitted node.booted node.came_back node.cannot_run_guests node.cordoned node.declared_gone
 node.drain_requested node.drained node.duplicate node.fault_accepted node.fence_requested
 node.hardware_failing node.hardware_repaired node.hardware_worn node.joined node.lost
-node.not_switched_off node.off node.ovn_changed node.pool_failed node.pool_fencing node.pool_lost
-node.pool_recovered node.power_changed node.power_failed node.power_proven node.power_reachable
-node.power_says_off node.power_test_requested node.power_unreachable node.ready node.removed
-node.replaced node.revoked node.runs_guests_again node.self_fenced node.shared node.silent
-node.stays_off node.switched_on node.switching_off node.tainted node.uncordoned node.unrecorded_vms
-node.untainted node.waits_for_approval node.was_not_off node.watchdog_disabled node.watchdog_enabled
-node.watchdog_failed node.watchdog_paused node.watchdog_resumed node.watchdog_tested
+node.not_switched_off node.not_updated node.off node.ovn_changed node.pool_failed node.pool_fencing
+node.pool_lost node.pool_recovered node.power_changed node.power_failed node.power_proven
+node.power_reachable node.power_says_off node.power_test_requested node.power_unreachable node.ready
+node.removed node.replaced node.revoked node.runs_guests_again node.self_fenced node.shared
+node.silent node.stays_off node.switched_on node.switching_off node.tainted node.uncordoned
+node.unrecorded_vms node.untainted node.update_ready node.updated node.waits_for_approval
+node.was_not_off node.watchdog_disabled node.watchdog_enabled node.watchdog_failed
+node.watchdog_paused node.watchdog_resumed node.watchdog_tested
 peer.changed peer.created peer.deleted
 placement_rule.created placement_rule.deleted
 pool.changed pool.created pool.deleted pool.shared
@@ -119,8 +123,8 @@ vm.removal_cancelled vm.removal_started vm.remove_disk_requested vm.replicated v
 vm.reset_failed vm.reset_requested vm.resize_postponed vm.resized vm.restarting vm.restore_requested
 vm.restored vm.resume_requested vm.revert_requested vm.rule_warned vm.running vm.shut_off
 vm.shutdown_requested vm.snapshot_requested vm.standby_placed vm.start_failed vm.start_requested
-vm.started_from_standby vm.starting vm.stop_requested vm.stopped vm.tpm_rejected vm.tpm_reset
-vm.undeleted vm.unproven
+vm.started_from_standby vm.starting vm.stop_requested vm.stopped vm.stopping_for_maintenance
+vm.tpm_rejected vm.tpm_reset vm.undeleted vm.unproven
 vm_group.changed vm_group.created vm_group.degraded vm_group.delete_requested vm_group.deleted
 vm_group.recovered vm_group.rule_warned vm_group.scaled
 volume.created volume.deleted volume.files_kept volume.purged volume.released
@@ -157,10 +161,11 @@ import_source.change import_source.create import_source.delete
 join_token.created join_token.withdrawn
 load_balancer.change load_balancer.create load_balancer.delete
 login_link.create
+maintenance_run.cancel maintenance_run.create maintenance_run.delete maintenance_run.resume
 network.change network.create network.delete network.share
 node.accept_fault node.admitted node.confirm_off node.cordoned node.drain node.fence node.power_test
 node.remove_lost node.removed node.revoked node.set_power node.share node.tainted node.uncordoned
-node.untainted node.waits_for_approval node.watchdog_disabled node.watchdog_enabled
+node.untainted node.update node.waits_for_approval node.watchdog_disabled node.watchdog_enabled
 node.watchdog_paused node.watchdog_resumed node.watchdog_test
 operation.cancel
 peer.change peer.continue peer.create peer.create_token peer.delete peer.use_token

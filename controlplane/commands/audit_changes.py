@@ -40,6 +40,7 @@ SECRET = frozenset(
         "secret",
         "segments_sha256",
         "sha256",
+        "terminal",
         "token",
         "used_key",
     }

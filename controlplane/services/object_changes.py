@@ -82,6 +82,7 @@ class ObjectChanges:
             ObjectKind("user"): lambda: self._accounts(User),
             ObjectKind("service-account"): lambda: self._accounts(ServiceAccount),
             ObjectKind("identity-provider"): self._providers,
+            ObjectKind("maintenance-run"): self._maintenance_runs,
         }
 
     def objects(self, kind: ObjectKind) -> Before:
@@ -268,6 +269,10 @@ class ObjectChanges:
         is_set = any(cluster.revision > self._revision for cluster in self._state.clusters.values())
         if is_set or self._come_or_gone():
             yield from (each.record.id for each in self._state.all_of(IdentityProvider))
+
+    def _maintenance_runs(self) -> Iterator[str]:
+        for change in self._changes(Node):
+            yield from (node.maintenance.run for node in change if node and node.maintenance)
 
     def _come_or_gone(self) -> set[str]:
         """Return the tenants that are new or deleted."""

@@ -45,6 +45,7 @@ from .last_backups import LastBackupsResource
 from .load_balancers import LoadBalancersResource
 from .login_links import LoginLinksResource
 from .login_options import LoginOptionsResource
+from .maintenance_runs import MaintenanceRunsResource
 from .me import MeResource
 from .metrics import MetricsResource
 from .migrations import MigrationsResource
@@ -247,6 +248,10 @@ class Resources:
     @property
     def login_options(self) -> LoginOptionsResource:
         return LoginOptionsResource(self._calls)
+
+    @property
+    def maintenance_runs(self) -> MaintenanceRunsResource:
+        return MaintenanceRunsResource(self._calls)
 
     @property
     def me(self) -> MeResource:

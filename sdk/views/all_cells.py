@@ -12,7 +12,7 @@ from msgspec import Struct
 
 from ..errors import Problem
 from .capacity import LargestVmView, NodeStates, OperationCounts, RoomView, VmCounts
-from .node import Allocated, MachineSize, NodeFault, PoolFacts, Taint
+from .node import Allocated, MachineSize, NodeFault, NodeMaintenanceView, PoolFacts, Taint
 from .operation import CopyFigures, OperationStep, Progress
 from .problem import ReasonView
 from .vm import PeerMigrationView
@@ -93,6 +93,8 @@ class GlobalNodeRow(Struct, frozen=True):
     agent_version: str = ""
     failing_parts: tuple[str, ...] = ()
     watchdog: str | None = None
+    needs_reboot: bool = False
+    maintenance: NodeMaintenanceView | None = None
     cell: str = ""
     stale: bool = False
 

@@ -170,6 +170,7 @@ class Inventory(Struct, frozen=True):
     copies_directly: bool = False
     has_watchdog: bool = False
     machine_type: str = ""
+    needs_reboot: bool = False
 
 
 class NodeOff(Struct, frozen=True):
@@ -244,6 +245,14 @@ class Allocated(Struct, frozen=True):
     vms: int = 0
 
 
+class NodeMaintenanceView(Struct, frozen=True):
+    run: str = ""
+    stage: str = ""
+    since: datetime | None = None
+    detail: str = ""
+    is_evacuated: bool = False
+
+
 class NodeView(Struct, frozen=True):
     id: str = ""
     name: str = ""
@@ -276,6 +285,8 @@ class NodeView(Struct, frozen=True):
     faults: tuple[NodeFault, ...] = ()
     ovn: NodeOvnView | None = None
     allocated: Allocated = Allocated()
+    needs_reboot: bool = False
+    maintenance: NodeMaintenanceView | None = None
 
 
 class MachineSize(Struct, frozen=True):
@@ -315,6 +326,8 @@ class NodeRow(Struct, frozen=True):
     agent_version: str = ""
     failing_parts: tuple[str, ...] = ()
     watchdog: str | None = None
+    needs_reboot: bool = False
+    maintenance: NodeMaintenanceView | None = None
 
 
 class KsmVmView(Struct, frozen=True):

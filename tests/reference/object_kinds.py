@@ -18,9 +18,11 @@ from controlplane.services.schemas.requests import DryRunQuery
 from controlplane.services.schemas.views import VmView
 from tests.reference.field_meanings import add_meanings
 
-# An import is a job with an end; its result is a VM. A cloud's limits guard against automation.
+# Imports and maintenance runs are jobs with an end. A cloud's limits guard against automation.
 # Cells and peers are made with tokens that work once, and a recovery plan needs a peer.
-NOT_OBJECTS = frozenset({"cells", "clouds", "imports", "peers", "recovery-plans"})
+NOT_OBJECTS = frozenset(
+    {"cells", "clouds", "imports", "maintenance-runs", "peers", "recovery-plans"}
+)
 LIMITS = (
     *("minimum", "maximum", "minLength", "maxLength", "minItems", "maxItems"),
     *("minProperties", "maxProperties", "pattern", "format"),

@@ -27,6 +27,8 @@ from tests.source_tree import ROOT
 # Writes that ignore idempotency keys, and why they can be repeated all the same.
 SAFE_TO_REPEAT = {
     "POST /api/v1/capacity/fit": "changes nothing",
+    "POST /api/v1/maintenance-runs/{maintenance_run}/actions/renew": "only renews once more",
+    "POST /api/v1/maintenance-runs/{maintenance_run}/actions/report": "a repetition does nothing",
     "POST /api/v1/placement-plans": "changes nothing",
     "POST /api/v1/sessions/actions/renew": "a repetition within a minute is allowed",
 }

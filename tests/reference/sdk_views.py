@@ -66,6 +66,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "loss": ("LossPreview",),
     "forecast": ("ForecastsView",),
     "rebalance": ("RebalancePlanView", "RebalanceView"),
+    "maintenance": ("MaintenanceRunView",),
     "selftest": ("SelftestPlanView", "SelftestView"),
     "cost": ("CostsView",),
     "recommendation": ("AppliedView", "DismissedView", "RecommendationList"),

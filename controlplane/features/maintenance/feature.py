@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from controlplane.feature import Feature, TermSetup
 from controlplane.features.maintenance.reconcilers.rolls import AdvanceRuns
+from controlplane.features.maintenance.routes import ROUTES
+from controlplane.features.maintenance.services import RUNS
 
 
 def _on_term(setup: TermSetup) -> None:
@@ -12,4 +14,4 @@ def _on_term(setup: TermSetup) -> None:
     setup.run_periodically(AdvanceRuns(setup.term, setup.capacity, store, name, replica.replicas))
 
 
-FEATURE = Feature(name="maintenance", on_term=_on_term)
+FEATURE = Feature(name="maintenance", kinds=(RUNS,), routes=ROUTES, on_term=_on_term)

@@ -14,8 +14,9 @@ from controlplane.scheduler.snapshot import build_snapshot
 from controlplane.scheduler.vm_loads import foreign_load, loads_of
 from controlplane.services.node.fencing import hold_on
 from controlplane.services.revisions import epoch_of, object_revision
-from controlplane.services.schemas.node_views import Allocated
+from controlplane.services.schemas.node_views import Allocated, NodeMaintenanceView
 from controlplane.services.schemas.plan_views import ReasonView
+from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.rows import MachineSize, NodeRow
 from controlplane.state.cluster_state import ClusterState, Versioned
 from shared.derived.vm_properties import is_deleted
@@ -117,7 +118,13 @@ def node_row(
         pools=() if inventory is None else inventory.pools,
         virtualization="" if inventory is None else inventory.virtualization,
         agent_version="" if inventory is None else inventory.versions.agent,
+        needs_reboot=inventory is not None and inventory.needs_reboot,
+        maintenance=maintenance_view(node),
     )
+
+
+def maintenance_view(node: Node) -> NodeMaintenanceView | None:
+    return None if node.maintenance is None else view_from(NodeMaintenanceView, node.maintenance)
 
 
 def _summed(node_id: str, vms: list[Versioned[Vm]]) -> _Sums:

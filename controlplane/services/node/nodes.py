@@ -16,7 +16,7 @@ from controlplane.commands.restored import must_tell
 from controlplane.power.answers import answer_of
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.node.fencing import hold_on
-from controlplane.services.node.node_rows import allocated, node_row
+from controlplane.services.node.node_rows import allocated, maintenance_view, node_row
 from controlplane.services.pages import check_whole_limit, cut, records, walk
 from controlplane.services.resources.deleted_dependents import purge_before
 from controlplane.services.revisions import epoch_of, object_revision
@@ -203,6 +203,8 @@ def node_view(state: ClusterState, versioned: Versioned[Node]) -> NodeView:
         faults=node.faults,
         ovn=_ovn_view(state, node),
         allocated=allocated(state, node),
+        needs_reboot=node.inventory is not None and node.inventory.needs_reboot,
+        maintenance=maintenance_view(node),
     )
 
 

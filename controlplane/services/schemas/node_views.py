@@ -11,6 +11,7 @@ from shared.journals.fencing import Hold
 from shared.model import (
     NodeState,
 )
+from shared.parts.cluster.maintenance import UpdateStage
 from shared.parts.inventory import Inventory
 from shared.parts.machines import MachineIdentity, OtherMachine
 from shared.parts.node_faults import NodeFault
@@ -119,6 +120,20 @@ class NodeOvnView(Struct, frozen=True, kw_only=True):
     behind_since: datetime | None
 
 
+class NodeMaintenanceView(Struct, frozen=True, kw_only=True, gc=False):
+    """A node's turn in the maintenance run with the id ``run``.
+
+    ``detail`` says what its ``stage`` waits for, or what has failed. ``is_evacuated``: no guest
+    runs, and the node is not fenced until it returns.
+    """
+
+    run: str
+    stage: UpdateStage
+    since: datetime
+    detail: str
+    is_evacuated: bool
+
+
 class NodeView(Struct, frozen=True, kw_only=True):
     """A node. ``must_tell``: after a restore, it gets no new VMs before it has reported its own.
 
@@ -129,7 +144,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     have no record. ``faults`` keep a connected node from running guests: it gets no new VMs.
     ``ovn`` is null if it does not use overlay networks. ``cordoned_by`` is who gave the
     ``cordon_reason``; empty for a cordon from before 0.8. ``watchdog`` is null if the node has
-    never run ``novacron-watchdog``.
+    never run ``novacron-watchdog``. ``needs_reboot``: an update of its packages asks for a reboot.
     """
 
     id: str
@@ -163,6 +178,8 @@ class NodeView(Struct, frozen=True, kw_only=True):
     faults: tuple[NodeFault, ...]
     ovn: NodeOvnView | None
     allocated: Allocated
+    needs_reboot: bool = False
+    maintenance: NodeMaintenanceView | None = None
 
 
 class KsmVmView(Struct, frozen=True, kw_only=True):

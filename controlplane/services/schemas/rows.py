@@ -10,7 +10,7 @@ from controlplane.commands.restored import RECOVERED
 from controlplane.services.revisions import object_revision
 from controlplane.services.schemas import vm_uses
 from controlplane.services.schemas.node_loss import node_loss
-from controlplane.services.schemas.node_views import Allocated
+from controlplane.services.schemas.node_views import Allocated, NodeMaintenanceView
 from controlplane.services.schemas.peer_migration import PeerMigrationView, peer_migration_view
 from controlplane.services.schemas.plan_views import ReasonView
 from controlplane.services.schemas.pool_stalls import shown_fault
@@ -182,6 +182,8 @@ class NodeRow(Struct, frozen=True, kw_only=True, gc=False):
     agent_version: str
     failing_parts: tuple[str, ...] = ()
     watchdog: WatchdogState | None = None
+    needs_reboot: bool = False
+    maintenance: NodeMaintenanceView | None = None
 
 
 class NodeRowList(Struct, frozen=True, kw_only=True):

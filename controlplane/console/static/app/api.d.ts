@@ -297,6 +297,10 @@ export interface Answers {
   "GET /recovery-plans/{}": RecoveryPlanView;
   "DELETE /recovery-plans/{}": RecoveryPlanView;
   "PATCH /recovery-plans/{}": RecoveryPlanView;
+  "GET /maintenance-runs": MaintenanceRunList;
+  "POST /maintenance-runs": MaintenanceRunView;
+  "GET /maintenance-runs/{}": MaintenanceRunView;
+  "DELETE /maintenance-runs/{}": MaintenanceRunView;
   "GET /alerts": AlertList;
   "GET /alerts/{}": AlertView;
   "POST /alert-routes/{}/actions/test": AlertRouteView;
@@ -420,6 +424,10 @@ export interface Answers {
   "POST /watchdogs/actions/disable": WatchdogsChanged;
   "POST /watchdogs/actions/pause": WatchdogsChanged;
   "POST /watchdogs/actions/resume": WatchdogsChanged;
+  "POST /maintenance-runs/{}/actions/cancel": MaintenanceRunView;
+  "POST /maintenance-runs/{}/actions/resume": MaintenanceRunView;
+  "POST /maintenance-runs/{}/actions/renew": MaintenanceRunView;
+  "POST /maintenance-runs/{}/actions/report": MaintenanceRunView;
 }
 
 /** The bodies of requests, in the same way. */
@@ -534,6 +542,7 @@ export interface Bodies {
   "PATCH /peers/{}": PeerPatchInput;
   "POST /recovery-plans": NewRecoveryPlanInput;
   "PATCH /recovery-plans/{}": RecoveryPlanPatchInput;
+  "POST /maintenance-runs": NewMaintenanceRunInput;
   "POST /webhooks/{}/actions/replay": ReplayInput;
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
@@ -588,6 +597,9 @@ export interface Bodies {
   "POST /watchdogs/actions/disable": WatchdogSelectionInput;
   "POST /watchdogs/actions/pause": WatchdogPauseOrderInput;
   "POST /watchdogs/actions/resume": WatchdogSelectionInput;
+  "POST /maintenance-runs/{}/actions/resume": RunResumptionInput;
+  "POST /maintenance-runs/{}/actions/renew": LeaseRenewalInput;
+  "POST /maintenance-runs/{}/actions/report": StepReportInput;
 }
 
 /**
@@ -1810,6 +1822,9 @@ export interface ClusterView {
   revision: string;
 }
 
+/** What the terminal has reported of a node's update command. */
+export type CommandState = "failed" | "not_started" | "started" | "succeeded" | "unknown";
+
 /** UNKNOWN: the rule cannot be evaluated for the VM. */
 export type Compliance = "exempt" | "unknown" | "violated";
 
@@ -2292,7 +2307,9 @@ export interface DismissedView {
 /**
  * `cordoned`: the drain itself cordoned its node. `skip` are VM ids. `total` is how many VMs the
  * node had when the drain began. `refused` are stopped VMs that stay because their new node
- * refused them; none is tried twice. `unanswered` are nodes that have not responded yet.
+ * refused them; none is tried twice. `unanswered` are nodes that have not responded yet. A
+ * maintenance `run`'s drain moves only guests, and succeeds without the skipped ones.
+ * `auto_converge` and `max_downtime_ms` apply to its migrations.
  */
 export interface DrainJournal {
   type: "drain";
@@ -2304,6 +2321,9 @@ export interface DrainJournal {
   left: VmLeft[];
   refused: VmLeft[];
   unanswered: Unanswered[];
+  run: string;
+  auto_converge: boolean;
+  max_downtime_ms: number;
 }
 
 /** `skip`: VMs, by id or name, that stay on the node; it is then not empty after the drain. */
@@ -2970,6 +2990,8 @@ export interface GlobalNodeRow {
   agent_version: string;
   failing_parts: string[];
   watchdog: WatchdogState | null;
+  needs_reboot: boolean;
+  maintenance: NodeMaintenanceView | null;
   cell: string;
   stale: boolean;
 }
@@ -3656,6 +3678,7 @@ export type InstanceState = "error" | "gone" | "pending" | "running" | "stopped"
  * each `unresponsive` or `full`. `limits_cpu` and `limits_nics`: it can enforce these limits of
  * VMs. `ksm`: KSM runs, or has merged pages. `copies_directly`: it has `novacron-files.socket`.
  * `machine_type` is that of new guests. `has_watchdog`: `novacron-watchdog` is installed.
+ * `needs_reboot`: an update of its packages asks for a reboot.
  */
 export interface Inventory {
   cpus: number;
@@ -3698,6 +3721,7 @@ export interface Inventory {
   copies_directly: boolean;
   has_watchdog: boolean;
   machine_type: string;
+  needs_reboot: boolean;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -3897,6 +3921,12 @@ export interface LeaderView {
   url: string;
   term: string;
   since: string | null;
+}
+
+/** `ends`: the terminal has no command running, and leaves the run to another one. */
+export interface LeaseRenewalInput {
+  terminal: string;
+  ends?: boolean;
 }
 
 export interface LedgerPatchInput {
@@ -4114,6 +4144,32 @@ export interface MachineIdentity {
 export interface MachineSize {
   cpus: number;
   memory_mib: number;
+}
+
+export interface MaintenanceRunList {
+  items: MaintenanceRunView[];
+  next_cursor: string | null;
+  revision: string;
+}
+
+/**
+ * A rolling update; `nodes` are in their order. `reason` says why it has stopped or was
+ * cancelled. `is_active`: nodes may still begin, or one has not been returned. `is_attached`: a
+ * terminal has the lease for its commands. `advice` is what to do next, if anything.
+ */
+export interface MaintenanceRunView {
+  id: string;
+  name: string;
+  created_at: string;
+  updated_at: string;
+  by: string;
+  state: RunState;
+  reason: string;
+  is_active: boolean;
+  is_attached: boolean;
+  options: RunOptions;
+  nodes: RunNodeView[];
+  advice: string;
 }
 
 /**
@@ -4796,6 +4852,34 @@ export interface NewLoginInput {
 }
 
 /**
+ * Updates the `nodes` and those with all `labels`, or `all`; with `needs_reboot` only those of
+ * them that ask for a reboot. `has_command` and `has_check`: the client runs an update command,
+ * and a check before and after each node. It then sends a secret random id as `terminal`, renews
+ * its lease every 10 s, and reports its steps. `reboots`: a command's update is complete only
+ * after a new boot. No node begins after `until`. `stop_pinned` shuts down the guests that
+ * cannot migrate, and `stop_local` also those whose disks would be copied; they are powered off
+ * after `deadline_s`.
+ */
+export interface NewMaintenanceRunInput {
+  nodes?: string[];
+  labels?: Record<string, string>;
+  all?: boolean;
+  needs_reboot?: boolean;
+  has_command?: boolean;
+  has_check?: boolean;
+  terminal?: string | null;
+  reboots?: boolean;
+  at_once?: number;
+  until?: string | null;
+  healthy_within_s?: number;
+  stop_pinned?: boolean;
+  stop_local?: boolean;
+  deadline_s?: number;
+  auto_converge?: boolean;
+  max_downtime_ms?: number | null;
+}
+
+/**
  * A network to create. `bridge`: an existing bridge, on every node that has one of this name; by
  * default each node's configuration names the bridge. `nat`: each node creates its own bridge,
  * and translates addresses to the outside. With `subnet`, NovaCron assigns addresses from
@@ -5375,6 +5459,19 @@ export interface NodeLossView {
 }
 
 /**
+ * A node's turn in the maintenance run with the id `run`. `detail` says what its `stage` waits
+ * for, or what has failed. `is_evacuated`: no guest runs, and the node is not fenced until it
+ * returns.
+ */
+export interface NodeMaintenanceView {
+  run: string;
+  stage: UpdateStage;
+  since: string;
+  detail: string;
+  is_evacuated: boolean;
+}
+
+/**
  * The time at which a node was confirmed off, the principal who stated it, and the proof.
  * `by_watchdog`: the device is the node's watchdog, whose reset its partners have proven.
  */
@@ -5384,6 +5481,9 @@ export interface NodeOff {
   proof: OffProof;
   by_watchdog: boolean;
 }
+
+/** ACTIVE: `Node.maintenance` has the stage. UNVERIFIED: its update is not proven complete. */
+export type NodeOutcome = "active" | "not_evacuated" | "pending" | "skipped" | "unknown" | "unverified" | "updated";
 
 /**
  * `vms` counts those in overlay networks that the node has or is getting, running or not.
@@ -5436,6 +5536,8 @@ export interface NodeRow {
   agent_version: string;
   failing_parts: string[];
   watchdog: WatchdogState | null;
+  needs_reboot: boolean;
+  maintenance: NodeMaintenanceView | null;
 }
 
 export interface NodeRowList {
@@ -5487,6 +5589,7 @@ export interface NodeStates {
  * record. `faults` keep a connected node from running guests: it gets no new VMs. `ovn` is null
  * if it does not use overlay networks. `cordoned_by` is who gave the `cordon_reason`; empty for
  * a cordon from before 0.8. `watchdog` is null if the node has never run `novacron-watchdog`.
+ * `needs_reboot`: an update of its packages asks for a reboot.
  */
 export interface NodeView {
   id: string;
@@ -5520,6 +5623,8 @@ export interface NodeView {
   faults: NodeFault[];
   ovn: NodeOvnView | null;
   allocated: Allocated;
+  needs_reboot: boolean;
+  maintenance: NodeMaintenanceView | null;
 }
 
 export interface NumaCell {
@@ -5529,7 +5634,7 @@ export interface NumaCell {
 }
 
 /** A kind of object whose rows an event stream can have. */
-export type ObjectKindInput = "admission-rule" | "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "cloud" | "event-rule" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "network" | "node" | "operation" | "peer" | "placement-rule" | "pool" | "price-list" | "recovery-plan" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
+export type ObjectKindInput = "admission-rule" | "alert" | "alert-route" | "backup-plan" | "backup-target" | "cell" | "cloud" | "event-rule" | "event-sink" | "flavor" | "floating-ip" | "identity-provider" | "image" | "import" | "import-source" | "load-balancer" | "maintenance-run" | "network" | "node" | "operation" | "peer" | "placement-rule" | "pool" | "price-list" | "recovery-plan" | "router" | "schedule" | "security-group" | "service-account" | "silence" | "ssh-key" | "standby" | "template" | "tenant" | "user" | "vault" | "vm" | "vm-group" | "volume" | "webhook";
 
 /**
  * The power state of a VM's domain, as its agent reports it; CRASHED and FAILED do not run.
@@ -6787,6 +6892,8 @@ export interface ReplicaView {
   has_ovn_copy: boolean;
 }
 
+export type ReportInput = "check_failed" | "check_passed" | "command_ended" | "command_starts";
+
 export interface RequestLimitsPatchInput {
   per_second?: number | null;
   at_once?: number | null;
@@ -7048,6 +7155,60 @@ export type RuleOutcome = "acted" | "skipped" | "unknown" | "would_act";
 
 /** LOGGING: it only logs what it would do. DISABLED: it has passed its limit. */
 export type RuleState = "disabled" | "enabled" | "logging" | "unknown";
+
+/**
+ * A node of a run. It has a `stage` while its `outcome` is `active`. `detail` says what it waits
+ * for, or what has failed. `drain` is the operation that evacuates it. `is_checked`: the check
+ * of this stage has passed. `is_in_doubt`: its command has failed, or its end is not reported
+ * yet. `address` is its host, without a port.
+ */
+export interface RunNodeView {
+  node: string;
+  name: string;
+  outcome: NodeOutcome;
+  detail: string;
+  began_at: string | null;
+  ended_at: string | null;
+  address: string;
+  stage: UpdateStage | null;
+  stage_since: string | null;
+  drain: string;
+  command: CommandState | null;
+  is_checked: boolean;
+  is_in_doubt: boolean;
+}
+
+/**
+ * `has_command` and `has_check`: a terminal runs these, and their texts stay there. No node
+ * begins after `until`. A guest that is stopped is powered off after `deadline_s`.
+ */
+export interface RunOptions {
+  has_command: boolean;
+  has_check: boolean;
+  reboots: boolean;
+  at_once: number;
+  until: string | null;
+  healthy_within_s: number;
+  stop_pinned: boolean;
+  stop_local: boolean;
+  deadline_s: number;
+  auto_converge: boolean;
+  max_downtime_ms: number;
+}
+
+/**
+ * Each node that `is_in_doubt` must be in `repeat`, to run its command again, or in `accept`, if
+ * its update is complete. `until` replaces the run's; null removes it.
+ */
+export interface RunResumptionInput {
+  terminal?: string | null;
+  until?: string | null;
+  repeat?: string[];
+  accept?: string[];
+}
+
+/** Only in a RUNNING run do nodes begin. One that is STOPPED can be resumed. */
+export type RunState = "cancelled" | "running" | "stopped" | "succeeded" | "unknown";
 
 /**
  * A volume was the disk `disk` of a VM until that started from a standby. `waits`: its node has
@@ -7828,6 +7989,18 @@ export interface Staying {
   vms: string[];
 }
 
+/**
+ * Start a node's command only after the report `command_starts` has succeeded. The report of a
+ * check needs the `stage` in which that began.
+ */
+export interface StepReportInput {
+  terminal: string;
+  node: string;
+  report: ReportInput;
+  stage?: UpdateStageInput | null;
+  exit_status?: number;
+}
+
 /** `running` is written before a step's first side effect, `undoing` before its undo's. */
 export type StepState = "done" | "failed" | "pending" | "running" | "undoing" | "undone" | "unknown";
 
@@ -8213,6 +8386,22 @@ export interface UpcomingAction {
 export interface UpcomingList {
   items: UpcomingAction[];
 }
+
+/**
+ * The stages of a node's update, in their order. CHECKING, READY and VERIFYING wait for the
+ * terminal's check; a run without a terminal passes them. STOPPING: the guests that stay shut
+ * down, and the node is taken out of HA. RETURNING waits for the new boot and the node's health.
+ * FAILED waits for a person.
+ */
+export type UpdateStage = "checking" | "evacuating" | "failed" | "ready" | "returning" | "stopping" | "unknown" | "updating" | "verifying";
+
+/**
+ * The stages of a node's update, in their order. CHECKING, READY and VERIFYING wait for the
+ * terminal's check; a run without a terminal passes them. STOPPING: the guests that stay shut
+ * down, and the node is taken out of HA. RETURNING waits for the new boot and the node's health.
+ * FAILED waits for a person.
+ */
+export type UpdateStageInput = "checking" | "evacuating" | "failed" | "ready" | "returning" | "stopping" | "updating" | "verifying";
 
 /**
  * A node's connection from Open vSwitch to its Linux `bridge`, which has the `mtu`. `fault` says

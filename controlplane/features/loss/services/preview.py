@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
-from difflib import get_close_matches
 
 from msgspec.structs import replace
 
@@ -29,7 +28,8 @@ from controlplane.features.loss.schemas import (
 from controlplane.features.loss.services.fencing import predict_control_plane, predict_fencing
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.node.loss_plan import Fate, predict_loss
-from controlplane.services.scope import needs, shown
+from controlplane.services.node.selectors import selected_ids
+from controlplane.services.scope import needs
 from controlplane.state.cluster_state import ClusterState
 from shared.errors import FieldError, ValidationFailed
 from shared.model import Node, Power, Vm
@@ -83,23 +83,7 @@ async def get_loss(context: Context, principal: Principal, query: LossQuery) -> 
 
 def _chosen_nodes(state: ClusterState, nodes: Iterable[Node], query: LossQuery) -> list[Node]:
     """Return the nodes of a query, by name. Raises ValidationFailed with every error."""
-    terms = {node.id: {f"{key}={value}" for key, value in node.labels.items()} for node in nodes}
-    known = {term for node_terms in terms.values() for term in node_terms}
-    ids = {node_id for node_id in terms if query.label and terms[node_id] >= set(query.label)}
-    errors = [
-        _unknown("/label", "no node has the label", term, known)
-        for term in query.label
-        if term not in known
-    ]
-    if query.label and not ids and not errors:
-        message = f"no node has all of the labels {', '.join(query.label)}: see novacron node ls"
-        errors.append(FieldError("/label", "not_found", message))
-    for reference in query.node:
-        if stored := state.get_named(Node, reference, ""):
-            ids.add(stored.record.id)
-        else:
-            names = (stored.record.name for stored in state.nodes.values())
-            errors.append(_unknown("/node", "there is no node", reference, names))
+    ids, errors = selected_ids(state, nodes, query.node, query.label)
     if not query.node and not query.label:
         errors.append(FieldError("/node", "required", "name a node, or a label such as rack=a"))
     if len(ids) > NODES_MAX:
@@ -108,12 +92,6 @@ def _chosen_nodes(state: ClusterState, nodes: Iterable[Node], query: LossQuery) 
     if errors:
         raise ValidationFailed(tuple(errors))
     return sorted((state.nodes[node_id].record for node_id in ids), key=lambda node: node.name)
-
-
-def _unknown(pointer: str, what: str, text: str, known: Iterable[str]) -> FieldError:
-    nearest = get_close_matches(text, known, 1, cutoff=0.4)
-    remedy = f"did you mean {nearest[0]}?" if nearest else "see novacron node ls"
-    return FieldError(pointer, "not_found", f"{what} {shown(text)}: {remedy}")
 
 
 def _name(nodes: Mapping[str, Node], node_id: str) -> str:

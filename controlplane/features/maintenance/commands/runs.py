@@ -235,6 +235,25 @@ class ResumeRun(Struct, frozen=True, kw_only=True, tag="resume_maintenance_run")
             )
 
 
+class DeleteRun(Struct, frozen=True, kw_only=True, tag="delete_maintenance_run"):
+    """Returns the run's id. Raises NotFound, StateConflict."""
+
+    run_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        run = transaction.resource(MaintenanceRun, self.run_id)
+        if run.is_active:
+            raise StateConflict(
+                f"maintenance run {run.name} is still active: cancel it (novacron cluster roll "
+                f"--cancel {run.name}), and wait until its nodes have returned"
+            )
+        transaction.delete(MaintenanceRun, run.id)
+        transaction.audit("maintenance_run.delete", run.id, self.by)
+        transaction.event("maintenance_run.deleted", run.id, self.by, name=run.name)
+        return run.id
+
+
 class SkipNode(Struct, frozen=True, kw_only=True):
     """Passes over a node that has not begun, or whose record is gone."""
 

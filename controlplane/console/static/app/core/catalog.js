@@ -37,6 +37,7 @@ export const UNSTREAMED = /** @type {const} */ ([
   "admission-rule",
   "event-rule",
   "recovery-plan",
+  "maintenance-run",
 ]);
 
 /** @type {Record<string, string>} */
@@ -144,6 +145,10 @@ export const PHRASES = {
   "import.started": ["was cut over: the source VM must stay off"],
   "import.went_back": ["was rolled back to the source VM"],
   "import_source.deleted": ["was removed"],
+  "maintenance_run.cancelled": ["was cancelled", "reason"],
+  "maintenance_run.resumed": ["was resumed"],
+  "maintenance_run.stopped": ["has stopped", "reason"],
+  "maintenance_run.succeeded": ["has finished"],
   "network.shared": ["had its sharing changed"],
   "node.admitted": ["was admitted to the cluster"],
   "node.booted": ["booted"],
@@ -157,6 +162,7 @@ export const PHRASES = {
   "node.joined": ["joined the cluster"],
   "node.lost": ["is being removed as lost"],
   "node.not_switched_off": ["was not fenced", "why"],
+  "node.not_updated": ["was not updated", "reason"],
   "node.pool_failed": ["has guests that wait for their I/O", "reason"],
   "node.pool_fencing": ["is being fenced for the loss of a pool", "reason"],
   "node.pool_lost": ["has lost a pool that other nodes can read", "reason"],
@@ -176,6 +182,8 @@ export const PHRASES = {
   "node.switched_on": ["was powered on again"],
   "node.switching_off": ["is being fenced by its power devices"],
   "node.uncordoned": ["was uncordoned"],
+  "node.update_ready": ["is evacuated for its update"],
+  "node.updated": ["was updated"],
   "node.waits_for_approval": ["is waiting for approval to join"],
   "node.was_not_off": ["was recorded as off, but was still running"],
   "node.watchdog_disabled": ["had its watchdog disabled"],
@@ -266,6 +274,7 @@ export const PHRASES = {
   "vm.starting": ["is starting"],
   "vm.stop_requested": ["will be powered off"],
   "vm.stopped": ["stopped", "detail"],
+  "vm.stopping_for_maintenance": ["is shutting down for maintenance"],
   "vm.tpm_rejected": ["has a TPM state that swtpm rejected; another saved state is tried"],
   "vm.tpm_reset": ["had its TPM reset"],
   "vm.undeleted": ["was undeleted"],

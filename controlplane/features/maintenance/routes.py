@@ -1,0 +1,38 @@
+"""Defines the routes of maintenance runs, besides those of their resource kind."""
+
+from __future__ import annotations
+
+from controlplane.api.route import Route, post
+from controlplane.features.maintenance import services
+
+_ACTIONS = "/maintenance-runs/{maintenance_run}/actions"
+_SECRETS = frozenset({"terminal"})
+
+ROUTES: tuple[Route, ...] = (
+    post(
+        "/maintenance-runs",
+        services.start_run,
+        "Start a rolling update: each node is evacuated, updated, checked and uncordoned",
+        status=201,
+        secrets=_SECRETS,
+    ),
+    post(
+        f"{_ACTIONS}/cancel",
+        services.cancel_run,
+        "End a rolling update; a node whose update has begun returns only when it is healthy",
+    ),
+    post(f"{_ACTIONS}/resume", services.resume_run, "Continue a rolling update", secrets=_SECRETS),
+    # Both are safe to repeat, and too frequent to store an idempotency key for.
+    post(
+        f"{_ACTIONS}/renew",
+        services.renew_lease,
+        "Renew or end the lease of the terminal that runs a rolling update's commands",
+        answers_once=True,
+    ),
+    post(
+        f"{_ACTIONS}/report",
+        services.report_step,
+        "Report the result of a check, or the start or end of a node's update command",
+        answers_once=True,
+    ),
+)

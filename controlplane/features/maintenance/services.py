@@ -1,0 +1,210 @@
+"""Starts, shows, cancels and resumes maintenance runs, and takes their terminals' reports."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from datetime import datetime
+
+from msgspec.structs import asdict
+
+from controlplane.commands.transaction import Command
+from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
+from controlplane.features.maintenance.commands.runs import (
+    CancelRun,
+    DeleteRun,
+    ResumeRun,
+    StartRun,
+    is_in_doubt,
+)
+from controlplane.features.maintenance.commands.terminals import RenewLease, Report, ReportStep
+from controlplane.features.maintenance.schemas import (
+    LeaseRenewal,
+    MaintenanceRunList,
+    MaintenanceRunView,
+    NewMaintenanceRun,
+    RunNodeView,
+    RunResumption,
+    StepReport,
+)
+from controlplane.services.context import Context, Principal, write_permission
+from controlplane.services.node.selectors import selected_ids
+from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
+from controlplane.services.schemas.record_views import view_from
+from controlplane.services.scope import find_node, needs
+from controlplane.state.cluster_state import ClusterState, Versioned
+from shared.errors import FieldError, ValidationFailed
+from shared.model import Node
+from shared.parts.cluster.maintenance import UpdateStage
+from shared.records.maintenance import (
+    RUN_NODES_MAX,
+    MaintenanceRun,
+    NodeOutcome,
+    RunNode,
+    RunOptions,
+    RunState,
+)
+from shared.text.machine_addresses import without_port
+
+WRITE = write_permission(MaintenanceRun)
+
+
+@needs(WRITE)
+async def start_run(
+    context: Context, principal: Principal, new: NewMaintenanceRun
+) -> MaintenanceRunView:
+    """Raises Forbidden, ValidationFailed, StateConflict with all reasons, UpgradeUnfinished."""
+    chosen, options = _order(context, new)
+    nodes = tuple(RunNode(node=node.id, name=node.name) for node in chosen)
+    start = StartRun(nodes=nodes, options=options, terminal=new.terminal or "", by=principal.author)
+    return await _after(context, start)
+
+
+def _order(context: Context, new: NewMaintenanceRun) -> tuple[list[Node], RunOptions]:
+    """Raises UpgradeUnfinished, ValidationFailed with every error."""
+    require_level(context.state, REVIEW_LEVEL, "a rolling update")
+    options = RunOptions(
+        **{name: value for name in RunOptions.__struct_fields__ if (value := getattr(new, name))}
+        | {"reboots": new.reboots}
+    )
+    chosen, errors = _selected(context.state, new)
+    errors += _until_faults(context, new.until)
+    if options.needs_terminal != (new.terminal is not None):
+        why = "is required with has_command or has_check, and only then"
+        errors.append(FieldError("/terminal", "conflict", why))
+    if errors:
+        raise ValidationFailed(tuple(errors))
+    return chosen, options
+
+
+def _selected(state: ClusterState, new: NewMaintenanceRun) -> tuple[list[Node], list[FieldError]]:
+    nodes = sorted((stored.record for stored in state.nodes.values()), key=lambda node: node.name)
+    labels = [f"{key}={value}" for key, value in new.labels.items()]
+    ids, errors = selected_ids(state, nodes, new.nodes, labels, ("/nodes", "/labels"))
+    if new.all == bool(new.nodes or labels):
+        why = "specify either nodes or labels, or all"
+        errors.append(FieldError("/all", "conflict" if new.all else "required", why))
+    chosen = [node for node in nodes if new.all or node.id in ids]
+    if new.needs_reboot and chosen:
+        chosen = [node for node in chosen if node.inventory and node.inventory.needs_reboot]
+        if not chosen:
+            why = "none of the selected nodes needs a reboot: see novacron node ls"
+            errors.append(FieldError("/needs_reboot", "not_found", why))
+    if new.all and not nodes:
+        errors.append(FieldError("/all", "not_found", "the cluster has no nodes"))
+    if len(chosen) > RUN_NODES_MAX:
+        why = f"{len(chosen)} nodes match, and a run has at most {RUN_NODES_MAX}: select by label"
+        errors.append(FieldError("/all" if new.all else "/labels", "out_of_range", why))
+    return chosen, errors
+
+
+def _until_faults(context: Context, until: datetime | None) -> Iterator[FieldError]:
+    if until is not None and until <= context.clock.now():
+        yield FieldError("/until", "out_of_range", "is in the past, so no node would begin")
+
+
+@needs(WRITE)
+async def cancel_run(context: Context, principal: Principal, reference: str) -> MaintenanceRunView:
+    """Raises Forbidden, NotFound, StateConflict."""
+    run_id = find_item(context, principal, RUNS, reference).record.id
+    return await _after(context, CancelRun(run_id=run_id, by=principal.author))
+
+
+@needs(WRITE)
+async def resume_run(
+    context: Context, principal: Principal, reference: str, order: RunResumption
+) -> MaintenanceRunView:
+    """Raises Forbidden, NotFound, ValidationFailed, StateConflict."""
+    run = find_item(context, principal, RUNS, reference).record
+    active = [entry for entry in run.nodes if entry.outcome is NodeOutcome.ACTIVE]
+    ids = {key: entry.node for entry in active for key in (entry.name, entry.node)}
+    errors = [*_until_faults(context, order.until)]
+    errors += (
+        FieldError(f"/{field}/{index}", "not_found", f"{run.name} is not updating this node")
+        for field, references in (("repeat", order.repeat), ("accept", order.accept))
+        for index, node in enumerate(references)
+        if node not in ids
+    )
+    repeat, accept = ({ids[n] for n in named if n in ids} for named in (order.repeat, order.accept))
+    if repeat & accept:
+        errors.append(FieldError("/accept", "conflict", "a node is either repeated or accepted"))
+    if errors:
+        raise ValidationFailed(tuple(errors))
+    resume = ResumeRun(
+        run_id=run.id,
+        terminal=(order.terminal or "") if run.options.needs_terminal else "",
+        until=order.until,
+        repeat=tuple(sorted(repeat)),
+        accept=tuple(sorted(accept)),
+        by=principal.author,
+    )
+    return await _after(context, resume)
+
+
+@needs(WRITE)
+async def renew_lease(
+    context: Context, principal: Principal, reference: str, lease: LeaseRenewal
+) -> MaintenanceRunView:
+    """Raises Forbidden, NotFound; StateConflict if the terminal has lost the run."""
+    run_id = find_item(context, principal, RUNS, reference).record.id
+    renew = RenewLease(run_id=run_id, terminal=lease.terminal, ends=lease.ends)
+    return await _after(context, renew)
+
+
+@needs(WRITE)
+async def report_step(
+    context: Context, principal: Principal, reference: str, step: StepReport
+) -> MaintenanceRunView:
+    """Raises Forbidden, NotFound, ValidationFailed, StateConflict."""
+    if step.stage is None and step.report in (Report.CHECK_PASSED, Report.CHECK_FAILED):
+        raise ValidationFailed((FieldError("/stage", "required", "is required for a check"),))
+    report = ReportStep(
+        run_id=find_item(context, principal, RUNS, reference).record.id,
+        terminal=step.terminal,
+        node_id=find_node(context, step.node).record.id,
+        report=step.report,
+        stage=step.stage or UpdateStage.UNKNOWN,
+        exit_status=step.exit_status,
+        by=principal.author,
+    )
+    return await _after(context, report)
+
+
+async def _after(context: Context, command: Command[str]) -> MaintenanceRunView:
+    return item_after(context, RUNS, await context.execute(command))
+
+
+def _run_view(context: Context, stored: Versioned[MaintenanceRun]) -> MaintenanceRunView:
+    run, advice = stored.record, ""
+    is_orphan = run.state is RunState.RUNNING and run.options.needs_terminal and not run.is_attached
+    if run.state is RunState.STOPPED or is_orphan:
+        advice = f"continue it with novacron cluster roll --resume {run.name}"
+    elif run.state is RunState.SUCCEEDED and run.ids(NodeOutcome.UPDATED):
+        advice = "the last node is empty: spread the guests with novacron cluster rebalance"
+    nodes = tuple(_node_view(context.state, run, entry) for entry in run.nodes)
+    return view_from(MaintenanceRunView, run, nodes=nodes, advice=advice)
+
+
+def _node_view(state: ClusterState, run: MaintenanceRun, entry: RunNode) -> RunNodeView:
+    node = state.find(Node, entry.node)
+    if node is None or (mark := node.maintenance) is None or mark.run != run.id:
+        return RunNodeView(**asdict(entry))
+    return RunNodeView(
+        **asdict(entry) | {"detail": mark.detail},
+        address=without_port(node.address).strip("[]"),
+        stage=mark.stage,
+        stage_since=mark.since,
+        drain=mark.drain,
+        command=mark.command,
+        is_checked=mark.is_checked,
+        is_in_doubt=is_in_doubt(mark),
+    )
+
+
+RUNS = ResourceKind(
+    record=MaintenanceRun,
+    item=MaintenanceRunView,
+    listing=MaintenanceRunList,
+    view=_run_view,
+    delete=lambda run_id, by: DeleteRun(run_id=run_id, by=by),
+    deletes="Delete a maintenance run that has ended",
+)
