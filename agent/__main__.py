@@ -56,6 +56,7 @@ from shared.version import VERSION
 log = logging.getLogger(__name__)
 
 DEFAULT_CONFIG = Path("/etc/novacron/agent.toml")
+REBOOT_REQUIRED = Path("/run/reboot-required")
 CHANGEABLE = {"log_level": lambda config: set_log_level(config.log_level)}
 
 
@@ -151,6 +152,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         guests=_guest_ports(hypervisor, dialler),
         reach=reach,
         watchdog=WatchdogSocket(),
+        needs_reboot=REBOOT_REQUIRED.exists,
         direct_copies=hypervisor.direct_copies(relays),
         backups=hypervisor.backups,
         standbys=hypervisor.standbys,

@@ -132,6 +132,7 @@ class AgentPorts(Struct, frozen=True):
     record_copies: CopyStore | None = None
     direct_copies: DirectCopies | None = None
     watchdog: WatchdogLink | None = None
+    needs_reboot: Callable[[], bool] = lambda: False
 
 
 class VmManagement(Struct, frozen=True):
@@ -162,7 +163,7 @@ def build_vm_management(
     """Build the parts from the ports; ``report`` and ``report_progress`` send to the leader."""
     fence = Fence(ports.log, ports.offload)
     queue = WorkQueue()
-    health = NodeHealth(ports.hypervisor)
+    health = NodeHealth(ports.hypervisor, ports.needs_reboot)
 
     def desired() -> dict[str, Desired]:
         return reconciler.desired()  # the reconciler is built last, since it needs the other parts

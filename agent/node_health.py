@@ -32,10 +32,13 @@ class NodeHealth:
     """``faults`` keep this node from running guests.
 
     ``changed`` is set whenever they change, or the state of OVN or of the bridge firewall, which
-    concern only some guests. ``bridges_changed`` is called for the latter.
+    concern only some guests. ``bridges_changed`` is called for the latter. It is also set when
+    ``needs_reboot`` changes.
     """
 
-    def __init__(self, hypervisor: Hypervisor) -> None:
+    def __init__(
+        self, hypervisor: Hypervisor, needs_reboot: Callable[[], bool] = lambda: False
+    ) -> None:
         self._hypervisor = hypervisor
         self.faults: tuple[ReportedFault, ...] = ()
         self.changed = asyncio.Event()
@@ -45,6 +48,8 @@ class NodeHealth:
         self._filters_bridges = hypervisor.firewalls.filters_bridges()
         self.bridges_changed: Callable[[], None] = lambda: None
         self._needs_test = asyncio.Event()
+        self._read_needs_reboot = needs_reboot
+        self.needs_reboot = needs_reboot()
 
     def note_refused_start(self, error: HypervisorError) -> None:
         """Have the test guest tell whether the node is at fault."""
@@ -95,6 +100,9 @@ class NodeHealth:
             self._is_unresponsive = loop.time() - answered_s >= UNRESPONSIVE_AFTER_S
             self._update()
             self._check_bridges()
+            if self._read_needs_reboot() != self.needs_reboot:
+                self.needs_reboot = not self.needs_reboot
+                self.changed.set()
             await asyncio.sleep(POLL_PERIOD_S)
 
     def _check_bridges(self) -> None:

@@ -101,6 +101,7 @@ class SimulatedNode(Struct, frozen=True, kw_only=True):
     measure: Callable[[Sample], Sample] = lambda sample: sample
     read_hardware: Callable[[str, datetime], HardwareReport] | None = None
     watchdog: SimulatedWatchdog | None = None
+    needs_reboot: bool = False
 
 
 class _Disk(Struct, frozen=True):
@@ -143,6 +144,7 @@ async def run_node(
         SimulatedNodeState(facts, fabric, name),
         _Disk(MemoryLog(), MemoryDownloadStates(), MemoryCopies()),
     )
+    state.needs_reboot = node.needs_reboot
     chassis = ovn.add_node(name, tunnels, state.ovn_taps)
     for boot in itertools.count(1):
         await plug.wait_in()
@@ -191,6 +193,7 @@ async def _run_agent(
         clock=clock,
         record_copies=disk.record_copies,
         watchdog=node.watchdog,
+        needs_reboot=lambda: state.needs_reboot,
         read_hardware=None if read is None else lambda: inline(lambda: read(boot_id, clock.now())),
     )
 

@@ -327,6 +327,8 @@ class Session:
             inventory = replace(inventory, copies_directly=True)
         if self._has_watchdog():
             inventory = replace(inventory, has_watchdog=True)
+        if self._health.needs_reboot:
+            inventory = replace(inventory, needs_reboot=True)
         domains, foreign = await self._reconciler.list_domains()
         loads = tuple(domain.load for domain in foreign if domain.load is not None)
         report = InventoryReport(

@@ -110,6 +110,7 @@ class SimulatedNodeState:
         self.figures: dict[str, MigrationFigures] = {}
         self.libvirtd_runs = True
         self.has_files_unit = True
+        self.needs_reboot = False
         # The guests that the connected agent has seen leave by another tool's migration.
         self.migrated_away: dict[str, bool] = {}
         self.backups: dict[str, OpenBackup] = {}
@@ -168,6 +169,7 @@ class SimulatedNodeState:
         self.captures.clear()
         self.fabric.close_exports(self.address)
         self.storage.lose_power()
+        self.needs_reboot = False
         self.libvirtd_runs = True
 
     def libvirtd_dies(self) -> None:

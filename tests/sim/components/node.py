@@ -278,6 +278,7 @@ class SimNode:
             ),
             reach=self._reach,
             watchdog=self.watchdog,
+            needs_reboot=lambda: self.state.needs_reboot,
             clock=cluster.clock_of(self.name),
             record_copies=self.record_copies,
             read_identity=read_identity,

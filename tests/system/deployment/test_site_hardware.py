@@ -56,6 +56,13 @@ def test_role_starts_the_timer_and_the_agent_reads_its_file(tmp_path: Path) -> N
         assert site.play("site", "--check").checked().changed == {"n1": 0}
         check_files_unit(node)
 
+        assert not site.asked("node show n1")["inventory"].get("needs_reboot")
+        node.run("/etc/kernel/postinst.d/novacron-reboot-required")
+        wait_until(
+            lambda: site.asked("node show n1")["inventory"].get("needs_reboot"),
+            "the agent to see the file from its sandbox",
+        )
+
         # The role's last root unit, on a process that waits like a deadlocked child of libvirtd.
         node.run("cp -L /usr/bin/python3 /opt/libvirtd")
         node.run(f"systemd-run --unit deadlocked /opt/libvirtd -c '{DEADLOCK}'")

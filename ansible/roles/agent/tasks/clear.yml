@@ -61,6 +61,11 @@
 - name: Remove the hardware timer
   ansible.builtin.include_tasks: hardware_remove.yml
 
+- name: Remove the hook for kernel updates
+  ansible.builtin.file:
+    path: /etc/kernel/postinst.d/novacron-reboot-required
+    state: absent
+
 - name: Disable KSM
   ansible.builtin.include_tasks: ksm_remove.yml
 

@@ -110,6 +110,9 @@
     - name: Set up the hardware timer
       ansible.builtin.include_tasks: hardware.yml
 
+    - name: Have kernel updates ask for a reboot
+      ansible.builtin.include_tasks: reboot_required.yml
+
     - name: Set up KSM
       ansible.builtin.include_tasks: ksm.yml
 
