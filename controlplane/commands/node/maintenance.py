@@ -120,7 +120,10 @@ def uncordon_marked(transaction: Transaction, node: Node, by: Author) -> None:
     mark = mark_of(node)
     run = transaction.resource(MaintenanceRun, mark.run)
     is_unattended = not run.is_attached
-    if mark.stage is UpdateStage.FAILED or (mark.stage is UpdateStage.VERIFYING and is_unattended):
+    # A node that is down would keep its cancelled run active until the time limit.
+    is_given_up = mark.is_interrupted and node.unreachable_since is not None
+    is_unchecked = mark.stage is UpdateStage.VERIFYING and is_unattended
+    if mark.stage is UpdateStage.FAILED or is_given_up or is_unchecked:
         put_mark(transaction, node.id, earlier_cordon=None, cordon_reason=node.cordon_reason)
         detail = f"{by.principal} has uncordoned it: {mark.detail or 'it was not checked'}"
         return_node(transaction, node.id, NodeOutcome.UNVERIFIED, detail, by)

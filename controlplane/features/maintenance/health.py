@@ -17,6 +17,8 @@ REPLICA, MEMBER = "its replica of the control plane", "its etcd member"
 def traits(state: ClusterState, node: Node, machine: MachineFacts) -> dict[str, int]:
     """Return how many of each thing a node has, by the names that users read."""
     found = {REPLICA: len(replicas_on(machine)), MEMBER: sum(members_on(machine))}
+    if node.machine is not None and (uuid := node.machine.firmware_uuid):
+        found[f"its machine (UUID {uuid})"] = 1  # The boot of a copy proves no update.
     if (inventory := node.inventory) is not None:
         found |= dict.fromkeys(_facilities(state, node, inventory), 1)
         found |= {f"device {device.name}": device.count for device in inventory.devices}

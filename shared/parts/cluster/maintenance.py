@@ -52,7 +52,8 @@ class NodeMaintenance(Struct, frozen=True, kw_only=True, gc=False):
     it. ``stops`` are the ids of the VMs that are shut down instead, and ``jobs`` of those whose end
     is awaited. ``is_evacuated``: no guest runs, and the node is not fenced. ``old_boot`` is the
     boot that must end; empty if none must. ``is_interrupted``: nobody can report the command's end.
-    ``is_touched``: a command was started, also if it is to be repeated.
+    ``is_touched``: a command was started, also if it is to be repeated. ``step_downs`` counts the
+    leaders on the node's machine that have stepped down for it.
     ``cordon_reason`` is that of the node when the run last saw it; None until the run cordons it.
     ``detail`` says what the stage waits for, or what has failed.
     """
@@ -71,6 +72,7 @@ class NodeMaintenance(Struct, frozen=True, kw_only=True, gc=False):
     is_touched: bool = False
     old_boot: str = ""
     is_interrupted: bool = False
+    step_downs: int = 0
     cordon_reason: str | None = None
     earlier_cordon: EarlierCordon | None = None
 

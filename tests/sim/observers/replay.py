@@ -14,6 +14,7 @@ from shared.derived.vm_properties import (
     files_of,
     is_deleted,
     is_held_for_revert,
+    is_told_to_stop,
 )
 from shared.journals.exports import ExportJournal
 from shared.journals.migration import MigrationStage
@@ -371,7 +372,8 @@ class Replay:
             asked = self.restarts_asked.setdefault((vm.id, request.generation), {})
             asked[request.number] = None
         self._note_moves(vm)
-        if vm.deleting or vm.spec.power is Power.STOPPED or is_held_for_revert(vm):
+        is_held = is_held_for_revert(vm) or is_told_to_stop(vm)
+        if vm.deleting or vm.spec.power is Power.STOPPED or is_held:
             self.stoppable[vm.id, attempt_generation(vm)] = None
 
     def _note_moves(self, vm: Vm) -> None:

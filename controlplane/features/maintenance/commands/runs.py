@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.node.maintenance import (
+    UNVERIFIED,
     interrupted,
     put_mark,
     put_outcome,
@@ -17,8 +18,13 @@ from controlplane.commands.record_view import RecordView
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from shared.errors import StateConflict
-from shared.model import Node
-from shared.parts.cluster.maintenance import CommandState, NodeMaintenance, UpdateStage
+from shared.model import Node, Operation
+from shared.parts.cluster.maintenance import (
+    CommandState,
+    EarlierCordon,
+    NodeMaintenance,
+    UpdateStage,
+)
 from shared.records.maintenance import (
     LEASE_S,
     MaintenanceRun,
@@ -110,18 +116,27 @@ def fail_node(transaction: Transaction, node: Node, run_id: str, why: str) -> No
 
 
 class EndRun(Struct, frozen=True, kw_only=True):
-    """Ends a run in which no node is active, and none may begin."""
+    """Ends a run in which no node is active, and none may begin.
+
+    ``late`` says why a pending node may not; without it, none is pending.
+    """
 
     run_id: str
+    late: str = ""
 
     def decide(self, transaction: Transaction) -> None:
         run = transaction.resource(MaintenanceRun, self.run_id)
         if run.state is not RunState.RUNNING or run.ids(NodeOutcome.ACTIVE):
             return
+        if run.ids(NodeOutcome.PENDING) and not self.late:
+            return  # It was resumed meanwhile.
+        reasons = []
         if failed := [e.name for e in run.nodes if e.outcome is NodeOutcome.NOT_EVACUATED]:
-            stop_run(transaction, run.id, f"{', '.join(failed[:10])} could not be evacuated")
-        elif left := len(run.ids(NodeOutcome.PENDING)):
-            stop_run(transaction, run.id, f"its time (--until) is over, with {left} nodes left")
+            reasons.append(f"{', '.join(failed[:10])} could not be evacuated")
+        if left := len(run.ids(NodeOutcome.PENDING)):
+            reasons.append(f"{self.late}, with {left} node{'s' * (left > 1)} left")
+        if reasons:
+            stop_run(transaction, run.id, "; ".join(reasons))
         else:
             put_run(transaction, run.id, state=RunState.SUCCEEDED)
             transaction.event("maintenance_run.succeeded", run.id, LEADER, name=run.name)
@@ -173,22 +188,7 @@ class ResumeRun(Struct, frozen=True, kw_only=True, tag="resume_maintenance_run")
         run = transaction.resource(MaintenanceRun, self.run_id)
         self._check(transaction, run)
         for node, mark in marked_nodes(transaction, run):
-            if node.id in self.repeat and (is_in_doubt(mark) or mark.stage is UpdateStage.FAILED):
-                # Through the gates again: etcd's quorum may have changed.
-                put_mark(
-                    transaction,
-                    node.id,
-                    stage=UpdateStage.STOPPING,
-                    is_interrupted=False,
-                    is_touched=True,
-                )
-            elif is_in_doubt(mark) or (mark.stage is UpdateStage.FAILED and node.id in self.accept):
-                done = CommandState.SUCCEEDED
-                put_mark(
-                    transaction, node.id, stage=UpdateStage.RETURNING, command=done, old_boot=""
-                )
-            elif mark.stage is UpdateStage.FAILED:
-                put_mark(transaction, node.id, stage=UpdateStage.RETURNING)
+            self._continue(transaction, node, mark)
         nodes = tuple(
             RunNode(node=entry.node, name=entry.name) if entry.outcome in _TRIED_AGAIN else entry
             for entry in run.nodes
@@ -208,6 +208,23 @@ class ResumeRun(Struct, frozen=True, kw_only=True, tag="resume_maintenance_run")
         transaction.audit("maintenance_run.resume", run.id, self.by)
         transaction.event("maintenance_run.resumed", run.id, self.by, name=run.name)
         return run.id
+
+    def _continue(self, transaction: Transaction, node: Node, mark: NodeMaintenance) -> None:
+        is_failed = mark.stage is UpdateStage.FAILED
+        if (is_failed or is_in_doubt(mark)) and node.id in (*self.repeat, *self.accept):
+            # The answer ends the doubt, and the cordon that was to remain for it.
+            kept = mark.earlier_cordon
+            kept = None if kept == EarlierCordon(reason=UNVERIFIED) else kept
+            put_mark(transaction, node.id, is_interrupted=False, earlier_cordon=kept, step_downs=0)
+            if node.id in self.repeat:  # Through the gates again: etcd's quorum may have changed.
+                put_mark(transaction, node.id, stage=UpdateStage.STOPPING, is_touched=True)
+            else:
+                stage, done = UpdateStage.RETURNING, CommandState.SUCCEEDED
+                put_mark(transaction, node.id, stage=stage, command=done, old_boot="")
+        elif is_failed:
+            put_mark(transaction, node.id, stage=UpdateStage.RETURNING)
+        elif mark.drain and ((op := transaction.find(Operation, mark.drain)) is None or op.undoing):
+            put_mark(transaction, node.id, drain="")  # The run's stop has ended it: drain again.
 
     def _check(self, transaction: Transaction, run: MaintenanceRun) -> None:
         if run.state not in (RunState.RUNNING, RunState.STOPPED):

@@ -8,6 +8,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.cluster import StepDown
 from controlplane.commands.node.drains import RequestDrain
 from controlplane.commands.node.maintenance import (
     interrupted,
@@ -161,6 +162,16 @@ class SuspendHa(_Step, frozen=True, kw_only=True):
             raise StateConflict(f"{node.name!r} is unreachable, or has an open operation")
         mark = replace(self.seen, is_evacuated=True)
         transaction.put(replace(node, hands_off=True, maintenance=mark, updated_at=transaction.now))
+
+
+class HandOver(_Step, frozen=True, kw_only=True):
+    """Ends the term of the ``leader``, which runs on the node's machine."""
+
+    leader: str
+
+    def take(self, transaction: Transaction, run: MaintenanceRun, node: Node) -> None:
+        put_mark(transaction, node.id, step_downs=self.seen.step_downs + 1)
+        StepDown(term=str(transaction.term), leader=self.leader, by=LEADER).decide(transaction)
 
 
 class ReleaseForUpdate(_Step, frozen=True, kw_only=True):
