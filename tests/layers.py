@@ -115,6 +115,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/pool_loss": ("controlplane.sagas.context", "shared"),
     # Pure: the plan, the fate of each guest, a node's health, and the next step of its update.
     "controlplane/features/maintenance": (
+        "controlplane.commands.network.gateways",
         "controlplane.commands.node.maintenance",
         "controlplane.fencing.rules",
         "controlplane.scheduler",

@@ -8,7 +8,7 @@ against a node are worked out elsewhere, when somebody asks (``place.plan``).
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 import msgspec
 import numpy as np
@@ -28,7 +28,7 @@ from controlplane.scheduler.request import (
     domain_labels,
     load_of_request,
 )
-from controlplane.scheduler.scores import Total, scores_for
+from controlplane.scheduler.scores import Total, scores_for, soft_scores
 from controlplane.scheduler.snapshot import Snapshot
 from shared.derived.vm_sizes import CommonSizes
 from shared.model import Node, Vm
@@ -119,6 +119,7 @@ class Planner:
         # The rows of nodes whose VMs have changed, in the order of these changes.
         self._changed, self._changes = np.empty(CHANGES_MAX, np.intp), 0
         self._lost: frozenset[str] = frozenset()
+        self._deferred: Mask | None = None
 
     @property
     def is_ready(self) -> bool:
@@ -141,21 +142,49 @@ class Planner:
         other._sorted = self._columns.copy(other.snapshot.shared_gib)
         other._lasting, other._answers = self._lasting, {}
         other._changed, other._changes = np.empty(CHANGES_MAX, np.intp), 0
-        other._lost = self._lost
+        other._lost, other._deferred = self._lost, self._deferred
         return other
 
-    def place(self, request: PlacementRequest) -> Placement:
-        """Return the best node for a VM; equal ones go by their names."""
+    def place(self, request: PlacementRequest, copies_on: Collection[str] = ()) -> Placement:
+        """Return the best node for a VM; equal ones go by their names.
+
+        After ``defer``, it is the best of those that are ``preferred``.
+        """
         if not (views := self._columns.views):
             return Placement(None, {})
         answer = self._answer(request)
-        row = answer.rank.argmax()
+        if self._deferred is None:
+            row = answer.rank.argmax()
+        else:
+            row = np.where(self.preferred(request, copies_on), answer.rank, _REFUSES).argmax()
         if answer.rank.item(row) >= 0:
             return Placement(views[row].id, answer.refusals)
         if not self._lost:
             return Placement(None, answer.refusals)
         lost = Counter(answer.first[self._lost_rows()].tolist())
         return Placement(None, _by_reason(answer.counts - lost))
+
+    def defer(self, node_ids: Iterable[str]) -> None:
+        """Let some nodes take only the VMs that no other node suits as well.
+
+        Their guests will have to leave again. No node may be added or removed afterwards.
+        """
+        row_of = self._columns.row_of
+        self._deferred = np.zeros(len(row_of), np.bool_)
+        self._deferred[[row_of[node_id] for node_id in node_ids if node_id in row_of]] = True
+
+    def preferred(self, request: PlacementRequest, copies_on: Collection[str] = ()) -> Mask:
+        """Return which nodes, by name, suit a VM best, apart from their load.
+
+        Each step keeps the best of those that fit: nodes without its standby copies, then by
+        hardware, taints and soft rules, and last those that are not deferred.
+        """
+        best, nodes = self.fitting(request), self.nodes(request)
+        steps: list[Mask | Floats] = [~nodes.are(copies_on)] if copies_on else []
+        steps += [score.measure(request, nodes) for score in soft_scores(request, self._columns)]
+        for values in steps if self._deferred is None else (*steps, ~self._deferred):
+            best &= values == values[best].max(initial=0)
+        return best
 
     def could_take(self, request: PlacementRequest) -> Mask:
         """Return which nodes, by name, refuse a VM for nothing but its size and other VMs."""

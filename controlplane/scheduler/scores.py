@@ -139,6 +139,12 @@ def scores_for(request: PlacementRequest, columns: Columns) -> list[Score]:
     return [score for score in SCORES if score.concerns(request) and score.is_used(columns)]
 
 
+def soft_scores(request: PlacementRequest, columns: Columns) -> list[Score]:
+    """Return the scores that outrank every policy, the weightiest first."""
+    soft = (s for s in reversed(SCORES) if s.measure in (hardware, taints, groups))
+    return [score for score in soft if score.concerns(request) and score.is_used(columns)]
+
+
 class Total:
     """The weighted mean of some scores, as a whole number of the last digit that counts."""
 

@@ -34,6 +34,19 @@ def missing(had: Mapping[str, int], has: Mapping[str, int]) -> list[str]:
     ]
 
 
+def is_impaired(state: ClusterState, node: Node) -> bool:
+    """Return whether a node's report may lack something that the node will have again."""
+    if node.inventory is None or node.faults:
+        return True
+    if node.maintenance is None or not node.maintenance.is_evacuated:
+        return False
+    had = {name: n for name, n in node.maintenance.had.items() if name not in (REPLICA, MEMBER)}
+    machine = MachineFacts(
+        node="", address="", boot_id="", leader_boot_id="", replicas=(), members=()
+    )
+    return bool(missing(had, traits(state, node, machine)))
+
+
 def hosts_control_plane(machine: MachineFacts) -> bool:
     return bool(replicas_on(machine) or members_on(machine))
 

@@ -87,7 +87,7 @@ def qemu_version(
 ) -> Reason | None:
     """Refuse an older QEMU: it cannot read a newer one's state."""
     move = request.move
-    if move is None or not node.known or _version(node.qemu) >= _version(move.qemu):
+    if move is None or not node.known or version_numbers(node.qemu) >= version_numbers(move.qemu):
         return None
     return Reason(
         ReasonCode.OLDER_QEMU,
@@ -113,6 +113,6 @@ def shared_pools(
     )
 
 
-def _version(text: str) -> tuple[int, ...]:
+def version_numbers(text: str) -> tuple[int, ...]:
     """Return a version's numbers; 0 for other parts."""
     return tuple(int(part) if part.isdigit() else 0 for part in text.split(".")[:2])

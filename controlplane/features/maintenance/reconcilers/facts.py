@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.node.maintenance import has_begun_update
 from controlplane.features.maintenance import health
 from controlplane.features.maintenance.guests import Fate, fate_of, obstacles, unmanaged_domains
-from controlplane.features.maintenance.plan import pins_of
+from controlplane.features.maintenance.pins import pins_of, records_of
 from controlplane.features.maintenance.steps import AWAY, Facts
 from controlplane.fencing.rules import MachineFacts
 from controlplane.reconcilers.placement.capacity import Capacity
@@ -107,8 +107,9 @@ class NodeFacts:
         pins = {}
         if unplanned := [vm for vm in guests if vm.id not in staying]:
             snapshot, rules = self._capacity.current(), PlacementRules(self._state)
+            records, local = records_of(self._state), run.options.stop_local
             pins = await self._term.offload(
-                lambda: pins_of(snapshot, node, unplanned, rules.applied)
+                lambda: pins_of(snapshot, records, unplanned, rules.applied, stop_local=local)
             )
         pins |= staying
         return {vm.id: fate_of(vm, node, run.options, pins.get(vm.id, "")) for vm in guests}
