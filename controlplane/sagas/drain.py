@@ -26,6 +26,7 @@ from controlplane.commands.node.drains import (
     cordon_for,
     drained,
     draining_nodes,
+    due_nodes,
     journal_of,
     move_vm,
     note_ends,
@@ -155,6 +156,8 @@ async def _evacuate(context: StepContext) -> Outcome:
     in_progress = sum(_is_moving_away(context, node, vm) for vm in vms)
     found = grouped(context.state, node, vms) if in_progress < MOVES_AT_ONCE else None
     if found is not None:
+        if journal.run:
+            planner.defer(due_nodes(context.state, operation))
         chosen = await context.parts.offload(
             lambda: move_together(chosen_alone, found, planner, rules.applied)
         )

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 from datetime import timedelta
+from itertools import compress
 
 from msgspec.structs import replace
 
+from controlplane.commands.node.drains import due_nodes
 from controlplane.commands.vm.migration_queue import admit
 from controlplane.commands.vm.migrations import (
     no_slot,
@@ -65,6 +67,9 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
         return yield_queue_position(context, await no_destination(context, vm, candidates))
     copies_on = copy_nodes(context.state.standby_series_of(vm.id))
     fitting = [candidate for candidate in fitting if candidate.node not in copies_on] or fitting
+    if wanted is None and (preferred := await _preferred(context, vm, copies_on)):
+        # It waits for a slot of these, since it would have to leave any other node again.
+        fitting = [candidate for candidate in fitting if candidate.node in preferred] or fitting
     if claim.destination is None:
         return first_free(context, (candidate.node for candidate in fitting))
     others = [each for each in _claims(context) if each.operation != context.operation.id]
@@ -175,6 +180,23 @@ async def _plan(context: StepContext, snapshot: Snapshot, vm: Vm) -> tuple[Candi
         lambda: plan(snapshot.without(vm), rules.applied(vm, request))
     )
     return decision.candidates
+
+
+async def _preferred(context: StepContext, vm: Vm, copies_on: tuple[str, ...]) -> set[str]:
+    """Return the nodes that a maintenance run prefers for a VM; none outside a run."""
+    drain = context.state.find(Operation, context.operation.parent or "")
+    if not (due := due_nodes(context.state, drain)):
+        return set()
+    planner, rules = context.parts.capacity.planner(), PlacementRules(context.state)
+    request = move_request(vm, _source(context, vm))
+
+    def search() -> set[str]:
+        planner.remove(vm)
+        planner.defer(due)
+        preferred = planner.preferred(rules.applied(vm, request), copies_on)
+        return {view.id for view in compress(planner.views, preferred)}
+
+    return await context.parts.offload(search)
 
 
 def _source(context: StepContext, vm: Vm) -> Node:

@@ -256,6 +256,13 @@ def draining_nodes(state: ClusterState) -> set[str]:
     return drained_ids | {id_ for id_, mark in marks if mark.cordon_reason is not None}
 
 
+def due_nodes(state: ClusterState, drain: Operation | None) -> list[str]:
+    """Return the ids of the nodes that a drain's maintenance run has yet to update."""
+    run_id = drain.saga.run if drain is not None and isinstance(drain.saga, DrainJournal) else ""
+    run = state.find(MaintenanceRun, run_id) if run_id else None
+    return [] if run is None else [*run.ids(NodeOutcome.PENDING), *run.ids(NodeOutcome.ACTIVE)]
+
+
 def drained(transaction: Transaction, operation: Operation) -> Operation:
     """Record that the node is empty. Raises StateConflict when it is not."""
     node = transaction.node(operation.target)
