@@ -45,6 +45,7 @@ from tests.bench.cells import bench_cells, bench_peers, bench_recovery
 from tests.bench.clouds import bench_clouds
 from tests.bench.containers import bench_containers
 from tests.bench.importing import bench_import, bench_vsphere
+from tests.bench.maintenance import bench_roll
 from tests.bench.policies import bench_rules
 from tests.bench.result import BenchResult, none
 from tests.lab.start_guard import guarding_labs
@@ -64,6 +65,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "placement": bench_placement.run,
     "capacity": bench_capacity.run,
     "rebalance": bench_rebalance.run,
+    "roll": bench_roll.run,
     "scaling": bench_scaling.run,
     "ledger": bench_ledger.run,
     "events": bench_events.run,

@@ -186,8 +186,8 @@ class _Rehearsal:
         )
         kinds = [n for n in ranked if n in hosts], [n for n in ranked if n not in hosts]
         spread = {n: place / len(kind) for kind in kinds for place, n in enumerate(kind)}
-        qemu = {n: version_numbers(views[n].qemu) if moving[n] else () for n in ranked}
-        return sorted(ranked, key=lambda n: (n == leader, qemu[n], spread[n]))
+        qemu = {n: version_numbers(views[n].qemu) for n in ranked if moving[n] or n == leader}
+        return sorted(ranked, key=lambda n: (qemu.get(n, ()), n == leader, spread[n]))
 
     def cordon(self, node_id: str) -> None:
         cordoned = replace(self._nodes[node_id], cordoned=True)
