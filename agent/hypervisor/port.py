@@ -142,6 +142,7 @@ class MigrationParameters(Struct, frozen=True, kw_only=True):
     ``copied`` are the names of the spec's disks whose data is copied along; ``by_file``: only their
     last files, since what lies below is there. ``paused``: the guest stays paused on its new node
     until it is resumed there. ``connections``: how many may carry its memory.
+    ``auto_converge``: QEMU may throttle the guest, unless that is emulated.
     """
 
     definition: DomainDefinition
@@ -154,12 +155,14 @@ class MigrationParameters(Struct, frozen=True, kw_only=True):
     tls: bool
     paused: bool
     connections: int = 1
+    auto_converge: bool = False
 
 
 class Transfer(Struct, frozen=True, kw_only=True):
     """The progress of a running migration; ``iteration`` counts its passes over memory.
 
     ``serial_bytes`` is the memory that it has sent over a single connection, without empty pages.
+    ``throttle_percent`` is the share of its CPU time that auto-converge takes from the guest.
     """
 
     bytes_done: int
@@ -168,6 +171,7 @@ class Transfer(Struct, frozen=True, kw_only=True):
     iteration: int
     bytes_per_s: float
     serial_bytes: int = 0
+    throttle_percent: int = 0
 
 
 class Caution(enum.Enum):

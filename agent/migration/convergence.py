@@ -1,8 +1,9 @@
 """Decides when a running migration may have more downtime, and when it is aborted. Pure.
 
 There is one policy, never-disrupt: QEMU switches over once it expects to need no more than the
-allowed downtime, which rises in steps up to the VM's limit. A transfer that takes too long, or
-stops converging, is aborted, and the guest stays on its node.
+allowed downtime, which rises in steps up to the limit of the VM or of the order. QEMU throttles the
+guest only if the order allows it. A transfer that takes too long, or stops converging, is aborted,
+and the guest stays on its node.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import enum
 
 from agent.hypervisor.port import Transfer
-from shared.parts.spec_parts import MigrationSpec
+from shared.parts.spec_parts import USUAL_DOWNTIME_MS, MigrationSpec
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import GIB
 
@@ -23,6 +24,8 @@ PASSES_BEFORE_STEPS = 3
 STEP_COOLDOWN_S = 10.0
 # A transfer without progress for this long will not converge.
 STALL_LIMIT_S = 150.0 * TIMEOUT_FACTOR
+# Auto-converge raises its throttle every second pass, up to this share of the guest's CPU time.
+THROTTLE_MAX_PERCENT = 99
 # TLS 1.3 renews its key every 2**24 records, and QEMU sends two for each page of 4 KiB. After the
 # second renewal, the source's QEMU crashes at the switchover (QEMU issue 1937).
 REKEY_BYTES = 64 * GIB
@@ -38,8 +41,7 @@ class AbortReason(enum.Enum):
 
 def downtime_limit_ms(spec: MigrationSpec, *, rebalances: bool) -> int:
     """Return a VM's longest pause; for the balancer never more than that of other VMs."""
-    usual_ms = MigrationSpec().max_downtime_ms
-    return min(spec.max_downtime_ms, usual_ms) if rebalances else spec.max_downtime_ms
+    return min(spec.max_downtime_ms, USUAL_DOWNTIME_MS) if rebalances else spec.max_downtime_ms
 
 
 def nears_rekey(transfer: Transfer, downtime_ms: int) -> bool:
@@ -54,12 +56,19 @@ def nears_rekey(transfer: Transfer, downtime_ms: int) -> bool:
 class Convergence:
     """Follows one transfer; times are seconds on the caller's clock.
 
-    ``may_rekey``: its connection may use TLS 1.3.
+    ``may_rekey``: its connection may use TLS 1.3. ``throttles``: it runs with auto-converge.
     """
 
     def __init__(
-        self, *, max_downtime_ms: int, timeout_s: float, began_s: float, may_rekey: bool = False
+        self,
+        *,
+        max_downtime_ms: int,
+        timeout_s: float,
+        began_s: float,
+        may_rekey: bool = False,
+        throttles: bool = False,
     ) -> None:
+        self._throttles = throttles
         self._may_rekey = may_rekey
         self._limit_ms = max_downtime_ms
         self._end_s = began_s + timeout_s
@@ -67,7 +76,7 @@ class Convergence:
         self._raised_s = began_s
         self._least: int | None = None
         self._least_s = began_s
-        self._passes = 0
+        self._passes = self._bytes_done = 0
 
     def take(self, transfer: Transfer, now_s: float) -> AbortReason | None:
         """Evaluate the transfer's new state; then ``downtime_ms`` is the allowed downtime."""
@@ -88,11 +97,21 @@ class Convergence:
         # While the destination prepares, libvirt reports nothing; disks come first, then memory.
         unknown = transfer.bytes_total == 0
         memory_begins = self._passes == 0 and transfer.iteration > 0
-        if unknown or memory_begins:
+        is_flowing = transfer.bytes_done > self._bytes_done
+        if unknown or memory_begins or (is_flowing and self._has_help_left(transfer)):
             self._least, self._least_s = None, now_s
         if not unknown and (self._least is None or transfer.bytes_remaining < self._least):
             self._least, self._least_s = transfer.bytes_remaining, now_s
-        self._passes = transfer.iteration
+        self._passes, self._bytes_done = transfer.iteration, transfer.bytes_done
+
+    def _has_help_left(self, transfer: Transfer) -> bool:
+        """Return whether the throttle, or a downtime limit above the usual one, can still rise.
+
+        Both rise only after whole passes, and one pass of a large guest can outlast STALL_LIMIT_S.
+        """
+        if self._throttles and transfer.throttle_percent < THROTTLE_MAX_PERCENT:
+            return True
+        return self._limit_ms > max(self.downtime_ms, USUAL_DOWNTIME_MS)
 
     def _raise(self, now_s: float) -> None:
         first_ms = min(DOWNTIME_FIRST_MS, self._limit_ms)

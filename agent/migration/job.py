@@ -20,6 +20,8 @@ from shared.errors import HypervisorUnavailable, NovacronError
 from shared.journals.migration import EndState
 from shared.messages.protocol import Desired, MigrationOrder, MigrationProgress
 from shared.model import Problem
+from shared.parts.spec_parts import USUAL_DOWNTIME_MS
+from shared.parts.virtualization import KVM
 
 log = logging.getLogger(__name__)
 
@@ -38,7 +40,9 @@ class MigrationJob:
     """A monitored transfer.
 
     ``fault`` is libvirt's error or the reason for an abort; it does not prove where the guest is.
-    ``cancel_requested``: the transfer is aborted as soon as libvirt allows.
+    ``cancel_requested``: the transfer is aborted as soon as libvirt allows. ``allowed_ms`` is the
+    downtime that was last set. ``throttle_percent`` is the highest one seen; libvirt's final
+    statistics do not have it.
     """
 
     task: asyncio.Future[None]
@@ -46,6 +50,7 @@ class MigrationJob:
     def __init__(self) -> None:
         self.fault: Problem | None = None
         self.cancel_requested = False
+        self.allowed_ms = self.throttle_percent = 0
 
     @property
     def in_progress(self) -> bool:
@@ -72,6 +77,12 @@ async def monitor(
         job.fault = job.fault or problem_of(error)
     finally:
         watch.cancel()
+    if order.max_downtime_ms or job.allowed_ms > USUAL_DOWNTIME_MS:
+        # libvirt restores the limit that QEMU had when the transfer began, which may be the first
+        # step; and a step may have been set after the job's end.
+        with contextlib.suppress(NovacronError):
+            name, generation = desired.domain_name, order.source_generation
+            await hypervisor.set_max_downtime(name, generation, USUAL_DOWNTIME_MS)
 
 
 async def _until_no_job(hypervisor: Hypervisor, name: str) -> None:
@@ -81,6 +92,25 @@ async def _until_no_job(hypervisor: Hypervisor, name: str) -> None:
             end = await hypervisor.migration_end(name)
             if end is None or end.state is not EndState.MOVING:
                 return
+
+
+async def _limits(
+    hypervisor: Hypervisor, desired: Desired, order: MigrationOrder
+) -> tuple[int, bool]:
+    """Return the longest downtime, and whether QEMU may throttle the guest.
+
+    QEMU corrupts the memory of an emulated guest that is helped to converge.
+    """
+    own_ms = downtime_limit_ms(desired.spec.migration, rebalances=order.rebalances)
+    while order.auto_converge or order.max_downtime_ms or own_ms > USUAL_DOWNTIME_MS:
+        with contextlib.suppress(NovacronError):
+            # ``domain()`` cannot tell an agent that has started during the migration.
+            guest = await hypervisor.check_source(desired.domain_name, order.source_generation)
+            if guest.virtualization != KVM:
+                break
+            return order.max_downtime_ms or own_ms, order.auto_converge
+        await asyncio.sleep(POLL_PERIOD_S)
+    return min(own_ms, USUAL_DOWNTIME_MS), False
 
 
 async def _watch(
@@ -94,13 +124,14 @@ async def _watch(
     loop = asyncio.get_running_loop()
     name, generation = desired.domain_name, order.source_generation
     target = order.target  # a restarted agent may not know it
+    limit_ms, throttles = await _limits(hypervisor, desired, order)
     convergence = Convergence(
-        max_downtime_ms=downtime_limit_ms(desired.spec.migration, rebalances=order.rebalances),
+        max_downtime_ms=limit_ms,
+        throttles=throttles,
         timeout_s=order.timeout_s,
         began_s=loop.time(),
         may_rekey=target is None or (target.tls and target.layout.tls_policy is None),
     )
-    allowed_ms = 0
     while True:
         await asyncio.sleep(POLL_PERIOD_S)
         try:
@@ -111,17 +142,21 @@ async def _watch(
             if transfer is None:
                 continue
             progress(_progress_of(order, transfer))
+            job.throttle_percent = max(job.throttle_percent, transfer.throttle_percent)
             abort_reason = convergence.take(transfer, loop.time())
             if abort_reason is not None and not job.cancel_requested:
-                detail = f"the transfer {abort_reason.value}; the guest stays on the source node"
+                detail = f"the transfer {abort_reason.value}"
+                if job.throttle_percent:
+                    detail += f", although the guest was throttled by {job.throttle_percent}%"
+                detail += "; the guest stays on the source node"
                 detail += _TLS_REMEDY if abort_reason is AbortReason.TLS_LIMIT else ""
                 job.fault = problem(f"migration_{abort_reason.name.lower()}", detail)
                 job.cancel_requested = True
             if job.cancel_requested:
                 await hypervisor.abort_migration(name, generation)
-            elif convergence.downtime_ms != allowed_ms:
-                allowed_ms = convergence.downtime_ms
-                await hypervisor.set_max_downtime(name, generation, allowed_ms)
+            elif convergence.downtime_ms != job.allowed_ms:
+                job.allowed_ms = convergence.downtime_ms
+                await hypervisor.set_max_downtime(name, generation, job.allowed_ms)
         except NovacronError as error:
             # The job may have ended between two calls, or libvirtd is down. A failed poll does not
             # fail the transfer.

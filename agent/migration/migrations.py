@@ -263,6 +263,7 @@ class Migrations:
             tls=target.tls,
             paused=arrives_paused(desired.spec),
             connections=order.connections,
+            auto_converge=order.auto_converge,
         )
 
         log.info("%s: migrating to %s", desired.name, target.node_name)
@@ -484,7 +485,8 @@ class Migrations:
         job = self._jobs.get(desired.vm_id)
         if job is None or job.in_progress:
             return None
-        return await self._hypervisor.figures(desired.domain_name)
+        figures = await self._hypervisor.figures(desired.domain_name)
+        return figures and replace(figures, throttle_percent=job.throttle_percent)
 
     async def _end(self, desired: Desired, order: MigrationOrder) -> MigrationEnd:
         return await end_of(self._hypervisor, desired, order)

@@ -18,6 +18,7 @@ from shared.errors import HypervisorError
 from shared.journals.migration import MigrationFigures
 from shared.model import ObservedPower
 from shared.parts.spec_parts import Firmware
+from shared.parts.virtualization import KVM
 from shared.text.units import MIB
 
 
@@ -41,6 +42,8 @@ class SimulatedMigration:
         self._arrival: SimulatedDomain | None = None
         self._timer: asyncio.TimerHandle | None = None
         self._replied = False
+        self._throttle_percent = self._paused_ms = 0
+        self._downtime_before_ms = domain.max_downtime_ms
         self._stalled_since: float | None = None
         self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.done.add_done_callback(lambda done: done.exception())
@@ -75,6 +78,7 @@ class SimulatedMigration:
             bytes_remaining=total - done,
             iteration=1 + int(elapsed_s / times.transfer_s) if self._is_outrun() else 1,
             bytes_per_s=total / times.transfer_s,
+            throttle_percent=self._throttle_percent,
         )
 
     def abort(self, why: str) -> None:
@@ -137,18 +141,23 @@ class SimulatedMigration:
     def _is_outrun(self) -> bool:
         """Return whether the guest writes more than the allowed pause can carry."""
         domain = self._domain
-        is_busy = domain.needs_pause_ms > domain.max_downtime_ms
-        return is_busy and domain.power is ObservedPower.RUNNING
+        return self._needed_ms() > domain.max_downtime_ms and domain.power is ObservedPower.RUNNING
+
+    def _needed_ms(self) -> int:
+        return self._domain.needs_pause_ms * (100 - self._throttle_percent) // 100
 
     def _switch(self) -> None:
         if not self._reachable(self._switch):
             return
         times = self._fabric.times
         if self._is_outrun():
+            if self._outgoing.auto_converge and self._domain.virtualization == KVM:
+                self._throttle_percent = min(99, max(20, self._throttle_percent + 10))
             self._after(times.transfer_s, self._switch)
         elif self._source.tpms.is_dead(self._domain.uuid):
             self._fail("tpm-emulator: could not get the TPM's state")
         else:
+            self._paused_ms = min(self._needed_ms(), self._domain.max_downtime_ms)
             self._domain.pause_for_switchover()
             self._after(times.switch_s - times.stays_s, self._persist)
 
@@ -181,7 +190,7 @@ class SimulatedMigration:
         total_s = asyncio.get_running_loop().time() - self.began_s
         self._source.figures[self._domain.name] = MigrationFigures(
             total_ms=round(total_s * 1000),
-            downtime_ms=round(self._fabric.times.switch_s * 1000),
+            downtime_ms=max(round(self._fabric.times.switch_s * 1000), self._paused_ms),
             transferred_bytes=self._outgoing.definition.spec.memory_mib * MIB,
         )
         self._finish(None)
@@ -252,6 +261,7 @@ class SimulatedMigration:
         if self.done.done():
             return
         self._domain.migration = None
+        self._domain.allow_pause(self._downtime_before_ms)
         if self._arrival is not None:
             self._arrival.migration = None
         if why is None:

@@ -185,6 +185,12 @@ def check_copy_options(records: KnowsCluster, mib_per_s: int, compress: bool) ->
         require_level(records, REVIEW_LEVEL, "a bandwidth limit or compression for this copy")
 
 
+def check_busy_options(records: KnowsCluster, auto_converge: bool, downtime_ms: int | None) -> None:
+    """Raise UpgradeUnfinished for options of a migration that the previous release would drop."""
+    if auto_converge or downtime_ms:
+        require_level(records, REVIEW_LEVEL, "auto-converge or a downtime limit for one operation")
+
+
 def is_direct_copy(
     records: KnowsCluster,
     nodes: Iterable[Node | None],

@@ -63,6 +63,7 @@ from controlplane.sagas.migration_outcome import DestinationWrites, MigrationOut
 from controlplane.sagas.migration_queue import yield_queue_position
 from controlplane.sagas.migration_refusals import blocked, failure
 from controlplane.scheduler.moves import copied_disks
+from shared.derived.busy_guests import with_remedy
 from shared.derived.problems import problem
 from shared.derived.vm_properties import LOCATED, condition, moves_by_file, ovn_nics
 from shared.errors import NodeUnreachable, StateConflict
@@ -271,7 +272,7 @@ async def _transfer(context: StepContext) -> Outcome:
     _check_ends(context, claim)
     if decided is MigrationOutcome.LOST:
         raise StepFailed(problem("guest_ended", "the guest stopped during the migration"))
-    raise StepFailed(failure(_report(context, vm, claim, claim.source)))
+    raise StepFailed(with_remedy(failure(_report(context, vm, claim, claim.source)), vm, claim))
 
 
 async def _undo_transfer(context: StepContext) -> Outcome:

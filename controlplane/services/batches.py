@@ -67,6 +67,8 @@ _OWN_FIELDS = {
     "destination": BatchAction.MIGRATE,
     "mib_per_s": BatchAction.MIGRATE,
     "compress": BatchAction.MIGRATE,
+    "auto_converge": BatchAction.MIGRATE,
+    "max_downtime_ms": BatchAction.MIGRATE,
     "deadline_s": BatchAction.SHUTDOWN,
     "labels": BatchAction.LABEL,
     "purge": BatchAction.DELETE,
@@ -260,8 +262,13 @@ class _Batch:
 
 
 def _migrate_order(order: BatchOrder) -> MigrateOrder:
-    mib_per_s, compress = order.mib_per_s or 0, bool(order.compress)
-    return MigrateOrder(destination=order.destination, mib_per_s=mib_per_s, compress=compress)
+    return MigrateOrder(
+        destination=order.destination,
+        mib_per_s=order.mib_per_s or 0,
+        compress=bool(order.compress),
+        auto_converge=bool(order.auto_converge),
+        max_downtime_ms=order.max_downtime_ms,
+    )
 
 
 def _snapshot(order: BatchOrder) -> NewSnapshot:

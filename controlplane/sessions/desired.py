@@ -251,10 +251,13 @@ def _order(vm: Vm, claim: MigrationClaim, role: MigrationRole, name_of: NodeName
         peer=name_of(peer),
         copied=claim.copied,
         over_images=claim.over_images if role is MigrationRole.DESTINATION else (),
-        timeout_s=_timeout_s(vm, claim.copied),
+        # QEMU needs about twenty passes to reach its highest throttle.
+        timeout_s=_timeout_s(vm, claim.copied) * (2 if claim.auto_converge else 1),
         rebalances=claim.rebalances,
         memory=claim.memory,
         connections=claim.connections,
+        auto_converge=claim.auto_converge,
+        max_downtime_ms=claim.max_downtime_ms,
     )
 
 

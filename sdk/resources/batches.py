@@ -43,6 +43,8 @@ class BatchesResource(Resource):
         purge: bool | UnsetType | None = UNSET,
         mib_per_s: int | UnsetType | None = UNSET,
         compress: bool | UnsetType | None = UNSET,
+        auto_converge: bool | UnsetType | None = UNSET,
+        max_downtime_ms: int | UnsetType | None = UNSET,
         name: str | UnsetType | None = UNSET,
         quiesced: bool | UnsetType | None = UNSET,
         memory: bool | UnsetType | None = UNSET,
@@ -53,10 +55,11 @@ class BatchesResource(Resource):
         """Apply an action to up to 100 VMs, with a result for each.
 
         ``vms``: ids or names. ``dry_run``: return the plan for each VM without changing
-        anything. ``destination``, ``mib_per_s`` and ``compress`` are for ``migrate``,
-        ``deadline_s`` for ``shutdown``, ``labels`` for ``label``, ``purge`` for ``delete``,
-        ``name`` (required), ``quiesced``, ``memory`` and ``memory_pool`` for ``snapshot``,
-        ``target`` for ``backup``: as in the request for one VM.
+        anything. ``destination``, ``mib_per_s``, ``compress``, ``auto_converge`` and
+        ``max_downtime_ms`` are for ``migrate``, ``deadline_s`` for ``shutdown``, ``labels`` for
+        ``label``, ``purge`` for ``delete``, ``name`` (required), ``quiesced``, ``memory`` and
+        ``memory_pool`` for ``snapshot``, ``target`` for ``backup``: as in the request for one
+        VM.
 
         ``POST /api/v1/batches``
         """
@@ -75,6 +78,8 @@ class BatchesResource(Resource):
                     "purge": purge,
                     "mib_per_s": mib_per_s,
                     "compress": compress,
+                    "auto_converge": auto_converge,
+                    "max_downtime_ms": max_downtime_ms,
                     "name": name,
                     "quiesced": quiesced,
                     "memory": memory,

@@ -280,12 +280,15 @@ class NodesResource(Resource):
         *,
         reason: str | UnsetType = UNSET,
         skip: Sequence[str] | UnsetType = UNSET,
+        auto_converge: bool | UnsetType = UNSET,
+        max_downtime_ms: int | UnsetType | None = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Drain a node: cordon it and migrate its VMs to other nodes.
 
         ``skip``: VMs, by id or name, that stay on the node; it is then not empty after the
-        drain.
+        drain. ``auto_converge`` and ``max_downtime_ms`` apply to each migration, as in the
+        request for one VM.
 
         ``POST /api/v1/nodes/{node}/actions/drain``
         """
@@ -293,17 +296,29 @@ class NodesResource(Resource):
             "POST",
             f"/api/v1/nodes/{segment(node)}/actions/drain",
             None,
-            {"reason": reason, "skip": skip},
+            {
+                "reason": reason,
+                "skip": skip,
+                "auto_converge": auto_converge,
+                "max_downtime_ms": max_downtime_ms,
+            },
             **options,
         )
 
     def plan_drain(
-        self, node: str, *, reason: str | UnsetType = UNSET, skip: Sequence[str] | UnsetType = UNSET
+        self,
+        node: str,
+        *,
+        reason: str | UnsetType = UNSET,
+        skip: Sequence[str] | UnsetType = UNSET,
+        auto_converge: bool | UnsetType = UNSET,
+        max_downtime_ms: int | UnsetType | None = UNSET,
     ) -> PlanView:
         """Return what ``drain`` would do, and change nothing.
 
         ``skip``: VMs, by id or name, that stay on the node; it is then not empty after the
-        drain.
+        drain. ``auto_converge`` and ``max_downtime_ms`` apply to each migration, as in the
+        request for one VM.
 
         ``POST /api/v1/nodes/{node}/actions/drain``
         """
@@ -311,7 +326,12 @@ class NodesResource(Resource):
             "POST",
             f"/api/v1/nodes/{segment(node)}/actions/drain",
             {"dry_run": True},
-            {"reason": reason, "skip": skip},
+            {
+                "reason": reason,
+                "skip": skip,
+                "auto_converge": auto_converge,
+                "max_downtime_ms": max_downtime_ms,
+            },
         ).decode(PlanView)
 
     def get_power(self, node: str) -> PowerView:

@@ -681,6 +681,8 @@ class VmsResource(Resource):
         with_group: bool | UnsetType = UNSET,
         mib_per_s: int | UnsetType = UNSET,
         compress: bool | UnsetType = UNSET,
+        auto_converge: bool | UnsetType = UNSET,
+        max_downtime_ms: int | UnsetType | None = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Migrate a VM to another node: live if it is running, otherwise offline.
@@ -689,7 +691,8 @@ class VmsResource(Resource):
         ``with_group``: VMs that must run together with this one move, too, as far as that is
         needed. Their migrations have the returned operation as their parent. Only for a stopped
         VM: ``mib_per_s`` limits the copy of its disks, 0 for no limit; ``compress`` compresses
-        them on the network.
+        them on the network. For a busy guest under KVM: ``auto_converge`` lets QEMU throttle
+        it; ``max_downtime_ms`` replaces the VM's limit for this migration.
 
         ``POST /api/v1/vms/{vm}/actions/migrate``
         """
@@ -702,6 +705,8 @@ class VmsResource(Resource):
                 "with_group": with_group,
                 "mib_per_s": mib_per_s,
                 "compress": compress,
+                "auto_converge": auto_converge,
+                "max_downtime_ms": max_downtime_ms,
             },
             **options,
         )
@@ -714,6 +719,8 @@ class VmsResource(Resource):
         with_group: bool | UnsetType = UNSET,
         mib_per_s: int | UnsetType = UNSET,
         compress: bool | UnsetType = UNSET,
+        auto_converge: bool | UnsetType = UNSET,
+        max_downtime_ms: int | UnsetType | None = UNSET,
     ) -> PlanView:
         """Return what ``migrate`` would do, and change nothing.
 
@@ -721,7 +728,8 @@ class VmsResource(Resource):
         ``with_group``: VMs that must run together with this one move, too, as far as that is
         needed. Their migrations have the returned operation as their parent. Only for a stopped
         VM: ``mib_per_s`` limits the copy of its disks, 0 for no limit; ``compress`` compresses
-        them on the network.
+        them on the network. For a busy guest under KVM: ``auto_converge`` lets QEMU throttle
+        it; ``max_downtime_ms`` replaces the VM's limit for this migration.
 
         ``POST /api/v1/vms/{vm}/actions/migrate``
         """
@@ -734,6 +742,8 @@ class VmsResource(Resource):
                 "with_group": with_group,
                 "mib_per_s": mib_per_s,
                 "compress": compress,
+                "auto_converge": auto_converge,
+                "max_downtime_ms": max_downtime_ms,
             },
         ).decode(PlanView)
 

@@ -17,6 +17,7 @@ class MigrationFigures(Struct, frozen=True):
     total_ms: int = 0
     downtime_ms: int = 0
     transferred_bytes: int = 0
+    throttle_percent: int = 0
 
 
 class MigrationView(Struct, frozen=True):

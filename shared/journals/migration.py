@@ -60,6 +60,8 @@ class MigrationClaim(Struct, frozen=True, kw_only=True, gc=False):
     ``over_images`` are to lie over images on the destination, and do once it is ready.
     ``unclean``: the destination accepts nothing any more, but has not deleted all yet.
     ``rebalances``: the balancer has asked, so the guest pauses no longer than is usual.
+    ``auto_converge``: QEMU may throttle the guest. ``max_downtime_ms`` replaces the VM's own limit,
+    unless it is 0.
     """
 
     operation: str
@@ -77,6 +79,8 @@ class MigrationClaim(Struct, frozen=True, kw_only=True, gc=False):
     memory: tuple[PoolFile, ...] = ()
     # The connections that carry the guest's memory.
     connections: int = 1
+    auto_converge: bool = False
+    max_downtime_ms: int = 0
 
 
 class Leftover(Struct, frozen=True, kw_only=True, gc=False):
@@ -103,11 +107,15 @@ class Leftover(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class MigrationFigures(Struct, frozen=True, kw_only=True, gc=False):
-    """Duration, downtime and size of a migration, as QEMU and libvirt measure them."""
+    """Duration, downtime and size of a migration, as QEMU and libvirt measure them.
+
+    ``throttle_percent``: the largest share of its CPU time that auto-converge took from the guest.
+    """
 
     total_ms: int = 0
     downtime_ms: int = 0
     transferred_bytes: int = 0
+    throttle_percent: int = 0
 
 
 class CopyFigures(Struct, frozen=True, gc=False):
@@ -157,7 +165,8 @@ class MigrationJournal(Struct, frozen=True, kw_only=True, tag="migration", gc=Fa
 
     ``rebalances``: the balancer has asked for it. ``awaited`` is set while it waits in the queue:
     the nodes that can take the VM, when all of them are busy; empty when it waits for something
-    other than a slot.
+    other than a slot. ``auto_converge`` and ``max_downtime_ms`` are as requested; an emulated guest
+    gets neither.
     """
 
     source: str
@@ -169,6 +178,8 @@ class MigrationJournal(Struct, frozen=True, kw_only=True, tag="migration", gc=Fa
     stopped: StoppedMove | None = None
     rebalances: bool = False
     awaited: tuple[str, ...] | None = None
+    auto_converge: bool = False
+    max_downtime_ms: int = 0
 
 
 class VmLeft(Struct, frozen=True, kw_only=True, gc=False):

@@ -137,7 +137,7 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     destination that has files to copy gets ``files``. ``purge``: the VM is being deleted, with its
     console log. ``over_images`` are the copied disks to lay over images; only a destination whose
     agent has announced it gets any. ``fetch`` and ``left_files``: see ``Leftover``.
-    ``rebalances``: see ``MigrationClaim``.
+    ``rebalances``, ``auto_converge`` and ``max_downtime_ms``: see ``MigrationClaim``.
     """
 
     operation: str
@@ -161,6 +161,8 @@ class MigrationOrder(Struct, frozen=True, kw_only=True, gc=False):
     # Both nodes can copy those files directly.
     direct: bool = False
     connections: int = 1
+    auto_converge: bool = False
+    max_downtime_ms: int = 0
 
 
 class MigrationReport(Struct, frozen=True, kw_only=True, gc=False):

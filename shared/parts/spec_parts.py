@@ -196,6 +196,10 @@ class HaSpec(Struct, frozen=True, kw_only=True, gc=False):
     start_delay_s: StartDelayS = 0
 
 
+DowntimeMs = Annotated[int, Meta(ge=50, le=10_000)]
+USUAL_DOWNTIME_MS = 300
+
+
 class MigrationSpec(Struct, frozen=True, kw_only=True, gc=False):
     """Settings for migrations of the VM.
 
@@ -206,5 +210,5 @@ class MigrationSpec(Struct, frozen=True, kw_only=True, gc=False):
 
     policy: MigrationPolicy = MigrationPolicy.NEVER_DISRUPT
     strict: bool = False
-    max_downtime_ms: Annotated[int, Meta(ge=50, le=10_000)] = 300
+    max_downtime_ms: DowntimeMs = USUAL_DOWNTIME_MS
     rebalance: bool = True

@@ -127,10 +127,13 @@ class Bench:
 
 
 def run(
-    story: Callable[[Bench], Awaitable[None]], nodes: int = 2, schema_level: int = SCHEMA_LEVEL
+    story: Callable[[Bench], Awaitable[None]],
+    nodes: int = 2,
+    schema_level: int = SCHEMA_LEVEL,
+    **settings: Any,
 ) -> None:
     async def main() -> None:
-        bench = Bench(nodes, schema_level)
+        bench = Bench(nodes, schema_level, **settings)
         try:
             await story(bench)
         finally:

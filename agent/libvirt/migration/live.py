@@ -35,6 +35,7 @@ from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.model import VmSpec
 from shared.parts.pools import CephSource
 from shared.parts.spec_parts import Firmware
+from shared.parts.virtualization import KVM
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.machine_addresses import in_url
 from shared.text.units import GIB
@@ -257,6 +258,8 @@ def migrate(
         parameters[libvirt.VIR_MIGRATE_PARAM_DEST_XML] = with_tls_policy(xml, policy)
     if outgoing.paused:
         flags |= libvirt.VIR_MIGRATE_PAUSED
+    if outgoing.auto_converge and migration_needs(xml).domain_type == KVM:
+        flags |= libvirt.VIR_MIGRATE_AUTO_CONVERGE
     domain.migrateToURI3(outgoing.uri, parameters, flags)
 
 
@@ -303,6 +306,7 @@ def transfer(connection: libvirt.virConnect, name: str) -> Transfer | None:
         iteration=int(stats.get("memory_iteration", 0)),
         bytes_per_s=float(stats.get("memory_bps", 0) + stats.get("disk_bps", 0)),
         serial_bytes=_serial_bytes(domain, stats),
+        throttle_percent=int(stats.get("auto_converge_throttle", 0)),
     )
 
 

@@ -16,6 +16,7 @@ from controlplane.cli.core.invocation import (
 )
 from controlplane.cli.core.output import Format
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.vm.migration import busy_fields, busy_options
 from sdk.views.node import NodeView
 from sdk.views.operation import OperationView
 
@@ -30,6 +31,7 @@ from sdk.views.operation import OperationView
     metavar="VM",
     help="Leave this VM on the node, or do not wait for its standby copies; repeatable.",
 )
+@busy_options
 @dry_run_option
 @output_option
 @wait_options
@@ -39,6 +41,8 @@ def drain(
     name: str,
     reason: str,
     skip: tuple[str, ...],
+    auto_converge: bool,
+    max_downtime_ms: int | None,
     dry_run: bool,
     form: str | None,
     no_wait: bool,
@@ -53,7 +57,7 @@ def drain(
 
     def submit(node: str) -> Response:
         path = path_of("nodes", node, "actions", "drain")
-        body = {"reason": reason, "skip": list(skip)}
+        body = {"reason": reason, "skip": list(skip), **busy_fields(auto_converge, max_downtime_ms)}
         return invocation.client.post(path, body, DRY_RUN if dry_run else ())
 
     if dry_run:

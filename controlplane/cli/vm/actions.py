@@ -41,7 +41,7 @@ from controlplane.cli.vm.deleted import (
     undelete_order,
 )
 from controlplane.cli.vm.expiry import expiry_options, pop_expiry, warn_of_bare_numbers
-from controlplane.cli.vm.migration import copy_fields, copy_options
+from controlplane.cli.vm.migration import busy_fields, busy_options, copy_fields, copy_options
 from controlplane.cli.vm.options import Document, hinting_options
 from controlplane.cli.vm.relations import last_backends, warn_of_last_backends
 from controlplane.cli.vm.standby_copies import copies_of
@@ -160,6 +160,7 @@ def _shutdown_result(operation: OperationView) -> str:
 
 
 @example("Migrate a VM to node n2", "web-1 --to n2")
+@example("Throttle a busy guest until it can migrate", "db-1 --auto-converge")
 @example("Move a stopped VM over a slow link", "db-1 --mib-per-s 10 --compress")
 @example("Show where the scheduler would move it", "web-1 --dry-run")
 @click.command()
@@ -171,6 +172,7 @@ def _shutdown_result(operation: OperationView) -> str:
     is_flag=True,
     help="Also migrate the VMs that must run with it (--affinity), one at a time.",
 )
+@busy_options
 @copy_options
 @dry_run_option
 @output_option
@@ -183,6 +185,8 @@ def migrate(
     yes: bool,
     destination: str | None,
     with_group: bool,
+    auto_converge: bool,
+    max_downtime_ms: int | None,
     mib_per_s: int | None,
     compress: bool,
     dry_run: bool,
@@ -199,7 +203,7 @@ def migrate(
     body: Document = {} if destination is None else {"destination": destination}
     if with_group:  # replicas of 0.4 do not know the field
         body["with_group"] = True
-    body |= copy_fields(mib_per_s, compress)
+    body |= copy_fields(mib_per_s, compress) | busy_fields(auto_converge, max_downtime_ms)
 
     def submit(vm: str) -> Response:
         path = path_of("vms", vm, "actions", "migrate")

@@ -43,6 +43,26 @@ def copy_fields(mib_per_s: int | None, compress: bool) -> dict[str, int]:
     return {name: value for name, value in fields.items() if value}
 
 
+def busy_options(function: Function) -> Function:
+    """Add ``--auto-converge`` and ``--max-downtime-ms`` to a command that migrates guests."""
+    throttle = click.option(
+        "--auto-converge", is_flag=True, help="Throttle a guest that is too busy to migrate."
+    )
+    downtime = click.option(
+        "--max-downtime-ms",
+        type=click.IntRange(50, 10_000),
+        metavar="MS",
+        help="Allow this much downtime, instead of the VM's own limit.",
+    )
+    return throttle(downtime(function))
+
+
+def busy_fields(auto_converge: bool, max_downtime_ms: int | None) -> dict[str, int]:
+    """Return only the options that were given: replicas of 0.7 do not know them."""
+    fields = {"auto_converge": auto_converge, "max_downtime_ms": max_downtime_ms}
+    return {name: value for name, value in fields.items() if value}
+
+
 @click.group()
 def migration() -> None:
     """List, inspect and cancel live migrations. A migration's ID is that of its operation."""
@@ -115,6 +135,8 @@ def _fields(seen: MigrationView, _: datetime) -> list[tuple[str, str]]:
     if figures is not None:
         moved = figures.transferred_bytes / 1024**2
         took = f"{figures.total_ms} ms, {figures.downtime_ms} ms of downtime, {moved:.0f} MiB moved"
+        if figures.throttle_percent:
+            took += f", throttled by up to {figures.throttle_percent}%"
     return [
         ("Id", seen.id),
         ("VM", seen.vm_name or seen.vm),

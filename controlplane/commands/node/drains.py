@@ -44,7 +44,7 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
     """Returns the operation's id; a repeated request gets the operation in progress.
 
     Raises NotFound, StateConflict while an earlier drain is being undone, or when the drain in
-    progress skips other VMs.
+    progress skips other VMs or lacks a requested option.
     """
 
     node_id: str
@@ -100,8 +100,15 @@ class RequestDrain(Struct, frozen=True, kw_only=True, tag="request_drain"):
         return operation.id
 
     def _check_same(self, transaction: Transaction, in_progress: Operation) -> None:
-        """Raise StateConflict unless the drain in progress skips the same VMs."""
-        skips = journal_of(in_progress).skip
+        """Raise StateConflict unless the drain in progress does what this request asks for."""
+        journal = journal_of(in_progress)
+        other_downtime = self.max_downtime_ms not in (0, journal.max_downtime_ms)
+        if other_downtime or (self.auto_converge and not journal.auto_converge):
+            raise StateConflict(
+                f"{in_progress.id} is already draining the node, without these options for busy "
+                f"guests: cancel it (novacron op cancel {in_progress.id}) and try again"
+            )
+        skips = journal.skip
         if set(skips) != set(self.skip):
             names = [vm.name for skip in skips if (vm := transaction.find(Vm, skip)) is not None]
             raise StateConflict(
@@ -159,7 +166,7 @@ def move_vm(
     """
 
     def effect(transaction: Transaction, operation: Operation) -> Operation:
-        now = transaction.now
+        now, journal = transaction.now, journal_of(operation)
         request = RequestMigration(
             vm_id=vm_id,
             destination=new_node,
@@ -168,9 +175,10 @@ def move_vm(
             by=Author(operation.by, trace=operation.trace),
             parent=operation.id,
             companions=companions or {},
+            auto_converge=journal.auto_converge,
+            max_downtime_ms=journal.max_downtime_ms,
         )
         request.decide(transaction)
-        journal = journal_of(operation)
         before = {each.vm: each.count for each in journal.tries}
         tries = tuple(
             DrainTry(vm=each, operation=child, count=before.get(each, 0) + 1, at=now)

@@ -14,6 +14,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level, require_level
 from controlplane.commands.vm.balanced_guests import check_balancer_may_move
 from controlplane.commands.vm.migrations import MIGRATE, copy_time, put_claim, record_event
+from shared.derived.busy_guests import is_emulated
 from shared.derived.live_changes import change_tie
 from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.states import vm_phase
@@ -65,7 +66,8 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
 
     ``rebalances``: the balancer asks, so the migration is the last in the queue, and the VM must
     run. That raises UpgradeUnfinished, too. ``mib_per_s`` and ``compress`` raise ValidationFailed
-    for a live migration.
+    for a live migration. ``auto_converge`` and ``max_downtime_ms`` apply to every guest of the
+    request that is not emulated.
     """
 
     vm_id: str
@@ -78,6 +80,8 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
     rebalances: bool = False
     mib_per_s: int = 0
     compress: bool = False
+    auto_converge: bool = False
+    max_downtime_ms: int = 0
 
     def decide(self, transaction: Transaction) -> str:
         if self.rebalances:
@@ -134,6 +138,8 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
                 requested=destination,
                 companions=companions,
                 stopped=stopped,
+                auto_converge=self.auto_converge,
+                max_downtime_ms=self.max_downtime_ms,
                 rebalances=self.rebalances,
             ),
             parent=parent,
@@ -150,15 +156,19 @@ class RequestMigration(Struct, frozen=True, kw_only=True, tag="request_migration
             hold = BackupClaim(operation=operation.id, migrates=True)
             put_vm(transaction, replace(vm, status=replace(vm.status, backup=hold)))
         elif not is_cold:
-            claim = MigrationClaim(
-                operation=operation.id,
-                stage=MigrationStage.REQUESTED,
-                source=vm.status.node,
-                source_generation=attempt_generation(vm),
-                rebalances=self.rebalances,
-            )
-            put_claim(transaction, vm, claim)
+            put_claim(transaction, vm, self._claim(operation.id, vm, vm.status.node))
         return operation.id
+
+    def _claim(self, operation_id: str, vm: Vm, source: str) -> MigrationClaim:
+        return MigrationClaim(
+            operation=operation_id,
+            stage=MigrationStage.REQUESTED,
+            source=source,
+            source_generation=attempt_generation(vm),
+            rebalances=self.rebalances,
+            auto_converge=self.auto_converge and not is_emulated(vm),
+            max_downtime_ms=0 if is_emulated(vm) else self.max_downtime_ms,
+        )
 
     def _check_live_options(self, vm: Vm) -> None:
         options = {"/mib_per_s": self.mib_per_s, "/compress": self.compress}

@@ -20,6 +20,7 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.balanced_guests import after_failed_move
+from shared.derived.busy_guests import result_notes
 from shared.derived.qemu_bugs import migrates_in_parallel
 from shared.derived.snapshot_memory import local_memory_files, with_memory_on
 from shared.derived.standby_rules import same_node_notes
@@ -31,6 +32,7 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import StateConflict
 from shared.journals.migration import (
+    DrainJournal,
     Leftover,
     MigrationClaim,
     MigrationFigures,
@@ -294,7 +296,13 @@ def close_claim(
             record_event(transaction, "vm.leftover", vm, operation.by, node=claim.source)
         status = replace(vm.status, migration=None, leftovers=leftovers)
         put_vm(transaction, replace(vm, status=status))
-        return _journal(operation, figures=figures)
+        assert isinstance(operation.saga, MigrationJournal), "a migration's journal"
+        notes = result_notes(vm, operation.saga, figures)
+        drain = transaction.find(Operation, operation.parent or "") if notes else None
+        if drain is not None and isinstance(drain.saga, DrainJournal):
+            note = f"{vm.name}: {'; '.join(notes)}"
+            transaction.put(replace(drain, notes=(*drain.notes, note)))
+        return _journal(replace(operation, notes=(*operation.notes, *notes)), figures=figures)
 
     return effect
 

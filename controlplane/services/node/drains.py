@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from controlplane.commands.network.gateways import drain_notes
 from controlplane.commands.node.drains import DRAIN, RequestDrain, draining_nodes
 from controlplane.commands.transaction import Author
-from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
+from controlplane.commands.upgrade import STORAGE_LEVEL, check_busy_options, has_level
 from controlplane.rules.masks import PlacementRules
 from controlplane.sagas.drain import DRAINING, action_when_stopped
 from controlplane.sagas.drain_action import DrainAction, DrainActionKind, grouped, move_together
@@ -132,7 +132,12 @@ def _skipped(context: Context, principal: Principal, reference: str) -> str:
 
 def _request(context: Context, principal: Principal, node: Node, order: DrainOrder) -> RequestDrain:
     skip = tuple(_skipped(context, principal, reference) for reference in order.skip)
-    return drain_command(node, principal.author, order.reason, skip)
+    check_busy_options(context.state, order.auto_converge, order.max_downtime_ms)
+    return replace(
+        drain_command(node, principal.author, order.reason, skip),
+        auto_converge=order.auto_converge,
+        max_downtime_ms=order.max_downtime_ms or 0,
+    )
 
 
 def drain_command(

@@ -11,7 +11,7 @@ from controlplane.services.schemas.plan_views import PlannedVm
 from controlplane.services.schemas.requests import ShutdownDeadline
 from controlplane.services.schemas.views import OperationView
 from shared.model import Problem
-from shared.parts.spec_parts import MibPerS
+from shared.parts.spec_parts import DowntimeMs, MibPerS
 from shared.records.spec_patch import LabelChanges
 from shared.text.names import Name, Reference
 
@@ -38,10 +38,10 @@ class BatchAction(enum.StrEnum):
 class BatchOrder(Struct, frozen=True, kw_only=True):
     """``vms``: ids or names. ``dry_run``: return the plan for each VM without changing anything.
 
-    ``destination``, ``mib_per_s`` and ``compress`` are for ``migrate``, ``deadline_s`` for
-    ``shutdown``, ``labels`` for ``label``, ``purge`` for ``delete``, ``name`` (required),
-    ``quiesced``, ``memory`` and ``memory_pool`` for ``snapshot``, ``target`` for ``backup``: as in
-    the request for one VM.
+    ``destination``, ``mib_per_s``, ``compress``, ``auto_converge`` and ``max_downtime_ms`` are for
+    ``migrate``, ``deadline_s`` for ``shutdown``, ``labels`` for ``label``, ``purge`` for
+    ``delete``, ``name`` (required), ``quiesced``, ``memory`` and ``memory_pool`` for ``snapshot``,
+    ``target`` for ``backup``: as in the request for one VM.
     """
 
     action: BatchAction
@@ -53,6 +53,8 @@ class BatchOrder(Struct, frozen=True, kw_only=True):
     purge: bool | None = None
     mib_per_s: MibPerS | None = None
     compress: bool | None = None
+    auto_converge: bool | None = None
+    max_downtime_ms: DowntimeMs | None = None
     name: Name | None = None
     quiesced: bool | None = None
     memory: bool | None = None

@@ -21,7 +21,7 @@ from controlplane.services.schemas.views import VmView
 from controlplane.state.record_kinds import RESOURCES
 from shared.model import OperationState, VmPhase, VmSpec
 from shared.parts.live.changes import Link
-from shared.parts.spec_parts import DiskGib, Iops, MibPerS, OsPreset
+from shared.parts.spec_parts import DiskGib, DowntimeMs, Iops, MibPerS, OsPreset
 from shared.records.admission import GENERATIONS_SHOWN_MAX, REQUEST_BYTES_MAX, Renewal
 from shared.records.flavors import Flavor
 from shared.records.spec_patch import LabelChanges, SpecParts
@@ -219,19 +219,29 @@ class MigrateOrder(Struct, frozen=True, kw_only=True):
 
     Only for a stopped VM: ``mib_per_s`` limits the copy of its disks, 0 for no limit; ``compress``
     compresses them on the network.
+
+    For a busy guest under KVM: ``auto_converge`` lets QEMU throttle it; ``max_downtime_ms``
+    replaces the VM's limit for this migration.
     """
 
     destination: Reference | None = None
     with_group: bool = False
     mib_per_s: MibPerS = 0
     compress: bool = False
+    auto_converge: bool = False
+    max_downtime_ms: DowntimeMs | None = None
 
 
 class DrainOrder(Struct, frozen=True, kw_only=True):
-    """``skip``: VMs, by id or name, that stay on the node; it is then not empty after the drain."""
+    """``skip``: VMs, by id or name, that stay on the node; it is then not empty after the drain.
+
+    ``auto_converge`` and ``max_downtime_ms`` apply to each migration, as in the request for one VM.
+    """
 
     reason: OneLine = ""
     skip: Annotated[tuple[Reference, ...], Meta(max_length=100)] = ()
+    auto_converge: bool = False
+    max_downtime_ms: DowntimeMs | None = None
 
 
 class AdoptOrder(Struct, frozen=True, kw_only=True):

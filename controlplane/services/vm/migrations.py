@@ -10,7 +10,7 @@ from collections import Counter
 from msgspec.structs import replace
 
 from controlplane.commands.cluster.settings import migration_limits
-from controlplane.commands.upgrade import check_copy_options
+from controlplane.commands.upgrade import check_busy_options, check_copy_options
 from controlplane.commands.vm.migration_queue import MigrationQueue
 from controlplane.commands.vm.migration_requests import RequestMigration
 from controlplane.commands.vm.migrations import MIGRATE
@@ -40,6 +40,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs, shown
 from controlplane.services.vm.companions import with_companions
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.busy_guests import withheld_notes
 from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.standby_rules import copy_nodes
 from shared.derived.unpinned_vms import is_stopped, local_disks
@@ -107,6 +108,8 @@ async def plan_migration(
     target = planned.target or wanted
     if target is not None and target != source.id:
         blockers, notes = await _ask_nodes(context, principal, vm, source, target)
+        if not is_stopped(vm):
+            notes += withheld_notes(vm, request.auto_converge, request.max_downtime_ms)
         planned = replace(
             planned, reasons=(*planned.reasons, *blockers), notes=(*planned.notes, *notes)
         )
@@ -245,6 +248,7 @@ def _request(
     context: Context, principal: Principal, vm: Vm, order: MigrateOrder
 ) -> RequestMigration:
     check_copy_options(context.state, order.mib_per_s, order.compress)
+    check_busy_options(context.state, order.auto_converge, order.max_downtime_ms)
     return RequestMigration(
         vm_id=vm.id,
         destination=_destination(context, principal, order),
@@ -253,6 +257,8 @@ def _request(
         by=principal.author,
         mib_per_s=order.mib_per_s,
         compress=order.compress,
+        auto_converge=order.auto_converge,
+        max_downtime_ms=order.max_downtime_ms or 0,
     )
 
 

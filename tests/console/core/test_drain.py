@@ -18,6 +18,7 @@ from tests.console.simulated_site import SPEC, SimulatedSite, simulated_site
 STARTS_S = 20.0
 MOVES_MS = 20_000
 APART = {"anti_affinity": [{"group": "apart"}]}
+BUSY = {"auto_converge": True, "max_downtime_ms": 5000}
 
 
 @pytest.fixture(scope="module")
@@ -43,6 +44,12 @@ def open_at(site: SimulatedSite, open_page: Open, path: str) -> Page:
     return open_page(site, path, cookie=site.admin_cookie(), ignore_https_errors=True)
 
 
+def choose_busy_options(page: Page) -> None:
+    page.get_by_text("Options for busy guests").click()
+    page.get_by_label("Auto-converge").check()
+    page.get_by_label("Maximum downtime in ms").fill("5000")
+
+
 def test_a_vm_moves_by_three_clicks(site: SimulatedSite, open_page: Open) -> None:
     page = open_at(site, open_page, "/vms")
     row = page.locator(".grid-row", has=page.get_by_role("link", name="web-1", exact=True))
@@ -52,7 +59,10 @@ def test_a_vm_moves_by_three_clicks(site: SimulatedSite, open_page: Open) -> Non
     page.keyboard.press("m")
     expect(page.get_by_role("radio", checked=True)).to_have_count(1)
     assert barriers(page) == {}
-    page.get_by_role("button", name="Migrate to n").click()
+    choose_busy_options(page)
+    with page.expect_request(re.compile("/actions/migrate$")) as sent:
+        page.get_by_role("button", name="Migrate to n").click()
+    assert sent.value.post_data_json == BUSY
 
     expect(page.get_by_role("dialog")).to_have_count(0)
     expect(row.locator("[data-column=node]")).not_to_contain_text(before, timeout=MOVES_MS)
@@ -110,7 +120,10 @@ def test_a_node_is_emptied_but_for_one_vm(site: SimulatedSite, open_page: Open) 
 def test_a_drain_goes_on_without_its_dialog(site: SimulatedSite, open_page: Open) -> None:
     page = open_at(site, open_page, "/nodes/n1")
     page.get_by_role("button", name="Drain").click()
-    page.get_by_role("button", name=re.compile(r"Drain \d VM")).click()
+    choose_busy_options(page)
+    with page.expect_request(re.compile("/actions/drain$")) as sent:
+        page.get_by_role("button", name=re.compile(r"Drain \d VM")).click()
+    assert sent.value.post_data_json == {"reason": "", "skip": [], **BUSY}
     page.get_by_text("The drain continues").wait_for()
     page.keyboard.press("Escape")
 

@@ -43,6 +43,18 @@ def test_a_drain_moves_a_group_to_one_node() -> None:
     run(story, nodes=3)
 
 
+def test_companions_get_the_options_for_busy_guests() -> None:
+    async def story(bench: Bench) -> None:
+        home = await start_group(bench, "web-2")
+        for domain in bench.cluster.nodes[home].state.domains.values():
+            domain.needs_pause_ms = 500
+        order = MigrateOrder(with_group=True, auto_converge=True)
+        await migrate_vm(bench.cluster.context(), ADMIN, "web-1", order)
+        await bench.until(lambda: home not in bench.places().values(), 100)
+
+    run(story, kvm=True)
+
+
 def test_a_vm_that_cannot_migrate_keeps_its_group_before_anything_moves() -> None:
     async def story(bench: Bench) -> None:
         home = await start_group(bench, "web-2")

@@ -148,7 +148,7 @@ def test_a_busy_guest_is_not_paused_for_the_balancer_but_a_person_moves_it() -> 
         assert condition(vm_of(bench, "web-1"), TOO_BUSY) is None
         await bench.settled()
 
-    run(story)
+    run(story, kvm=True)
 
 
 def test_nothing_new_is_written_before_the_upgrade_is_finalized(

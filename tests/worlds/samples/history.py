@@ -18,7 +18,9 @@ from shared.records.ledger_head import LedgerHead
 from tests.worlds.samples.library import AT, PROBLEM, TRACE
 
 VM_ID = "vm-k3f9q2000000000000000000aa"
-FIGURES = migration.MigrationFigures(total_ms=772, downtime_ms=156, transferred_bytes=169_869_312)
+FIGURES = migration.MigrationFigures(
+    total_ms=772, downtime_ms=156, transferred_bytes=169_869_312, throttle_percent=30
+)
 HOLDING = ledger.Holding(
     id=VM_ID,
     tenant="acme",
@@ -59,6 +61,8 @@ OPERATION = model.Operation(
         generation=8,
         figures=FIGURES,
         rebalances=True,
+        auto_converge=True,
+        max_downtime_ms=5000,
         awaited=("node-k3f9q2000000000000000000dd",),
     ),
     undoing=True,

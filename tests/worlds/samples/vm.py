@@ -263,6 +263,8 @@ VM = model.Vm(
             memory=(MEMORY_FILE,),
             rebalances=True,
             connections=4,
+            auto_converge=True,
+            max_downtime_ms=5000,
         ),
         kept_gib={"default": 3},
         leftovers=(
@@ -377,6 +379,8 @@ DESIRED = protocol.Desired(
         files=OFFER,
         rebalances=True,
         connections=4,
+        auto_converge=True,
+        max_downtime_ms=5000,
     ),
     has_run=True,
     ports=(PORT,),

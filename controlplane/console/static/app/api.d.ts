@@ -1125,9 +1125,10 @@ export interface BatchItem {
 
 /**
  * `vms`: ids or names. `dry_run`: return the plan for each VM without changing anything.
- * `destination`, `mib_per_s` and `compress` are for `migrate`, `deadline_s` for `shutdown`,
- * `labels` for `label`, `purge` for `delete`, `name` (required), `quiesced`, `memory` and
- * `memory_pool` for `snapshot`, `target` for `backup`: as in the request for one VM.
+ * `destination`, `mib_per_s`, `compress`, `auto_converge` and `max_downtime_ms` are for
+ * `migrate`, `deadline_s` for `shutdown`, `labels` for `label`, `purge` for `delete`, `name`
+ * (required), `quiesced`, `memory` and `memory_pool` for `snapshot`, `target` for `backup`: as
+ * in the request for one VM.
  */
 export interface BatchOrderInput {
   action: BatchActionInput;
@@ -1139,6 +1140,8 @@ export interface BatchOrderInput {
   purge?: boolean | null;
   mib_per_s?: number | null;
   compress?: boolean | null;
+  auto_converge?: boolean | null;
+  max_downtime_ms?: number | null;
   name?: string | null;
   quiesced?: boolean | null;
   memory?: boolean | null;
@@ -2326,10 +2329,15 @@ export interface DrainJournal {
   max_downtime_ms: number;
 }
 
-/** `skip`: VMs, by id or name, that stay on the node; it is then not empty after the drain. */
+/**
+ * `skip`: VMs, by id or name, that stay on the node; it is then not empty after the drain.
+ * `auto_converge` and `max_downtime_ms` apply to each migration, as in the request for one VM.
+ */
 export interface DrainOrderInput {
   reason?: string;
   skip?: string[];
+  auto_converge?: boolean;
+  max_downtime_ms?: number | null;
 }
 
 /**
@@ -4279,13 +4287,17 @@ export interface MergeView {
  * `destination`: a node's id or name; by default the best node is chosen. `with_group`: VMs that
  * must run together with this one move, too, as far as that is needed. Their migrations have the
  * returned operation as their parent. Only for a stopped VM: `mib_per_s` limits the copy of its
- * disks, 0 for no limit; `compress` compresses them on the network.
+ * disks, 0 for no limit; `compress` compresses them on the network. For a busy guest under KVM:
+ * `auto_converge` lets QEMU throttle it; `max_downtime_ms` replaces the VM's limit for this
+ * migration.
  */
 export interface MigrateOrderInput {
   destination?: string | null;
   with_group?: boolean;
   mib_per_s?: number;
   compress?: boolean;
+  auto_converge?: boolean;
+  max_downtime_ms?: number | null;
 }
 
 /**
@@ -4300,11 +4312,15 @@ export interface MigrationFacts {
   over_images: boolean;
 }
 
-/** Duration, downtime and size of a migration, as QEMU and libvirt measure them. */
+/**
+ * Duration, downtime and size of a migration, as QEMU and libvirt measure them.
+ * `throttle_percent`: the largest share of its CPU time that auto-converge took from the guest.
+ */
 export interface MigrationFigures {
   total_ms: number;
   downtime_ms: number;
   transferred_bytes: number;
+  throttle_percent: number;
 }
 
 /**
@@ -4312,7 +4328,8 @@ export interface MigrationFigures {
  * run together with this one and are moved in the same request: until they follow, they may be
  * apart. `stopped`: the files of a stopped VM are copied. `rebalances`: the balancer has asked
  * for it. `awaited` is set while it waits in the queue: the nodes that can take the VM, when all
- * of them are busy; empty when it waits for something other than a slot.
+ * of them are busy; empty when it waits for something other than a slot. `auto_converge` and
+ * `max_downtime_ms` are as requested; an emulated guest gets neither.
  */
 export interface MigrationJournal {
   type: "migration";
@@ -4325,6 +4342,8 @@ export interface MigrationJournal {
   stopped: StoppedMove | null;
   rebalances: boolean;
   awaited: string[] | null;
+  auto_converge: boolean;
+  max_downtime_ms: number;
 }
 
 export interface MigrationList {

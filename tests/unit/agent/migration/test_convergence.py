@@ -112,6 +112,36 @@ def test_migration_is_aborted_when_it_stalls() -> None:
     assert it.take(at(501), 10.0 + STALL_LIMIT_S) is AbortReason.STALLED
 
 
+def stalls_at_s(it: Convergence, pass_s: int, *, flows: bool = True) -> int:
+    """Return when a transfer that never converges is aborted; QEMU throttles every second pass."""
+    for now_s in range(0, 10_000, 5):
+        passes = now_s // pass_s
+        transfer = replace(
+            at(500, iteration=1 + passes),
+            bytes_done=now_s * flows,
+            throttle_percent=min(99, passes // 2 * 10),
+        )
+        if it.take(transfer, now_s) is AbortReason.STALLED:
+            return now_s
+    pytest.fail("it never stalled")
+
+
+@pytest.mark.parametrize("pass_s", [10, 200])
+def test_migration_stalls_only_after_the_throttle_has_reached_its_maximum(pass_s: int) -> None:
+    it = Convergence(max_downtime_ms=300, timeout_s=10_000, began_s=0.0, throttles=True)
+    assert stalls_at_s(it, pass_s) - 20 * pass_s == pytest.approx(STALL_LIMIT_S, abs=5)
+
+
+def test_migration_stalls_only_after_a_longer_downtime_has_been_tried() -> None:
+    assert stalls_at_s(convergence(300), 200) == STALL_LIMIT_S
+    assert stalls_at_s(convergence(5000), 200) == 400 + 4 * STEP_COOLDOWN_S + STALL_LIMIT_S
+
+
+def test_migration_that_sends_nothing_stalls_although_the_throttle_could_rise() -> None:
+    it = Convergence(max_downtime_ms=5000, timeout_s=10_000, began_s=0.0, throttles=True)
+    assert stalls_at_s(it, 200, flows=False) == STALL_LIMIT_S
+
+
 def test_progress_of_a_migration_restarts_the_stall_timeout() -> None:
     it = convergence()
     for round_number in range(5):

@@ -34,6 +34,19 @@ def test_a_drain_names_guests_that_it_leaves(
     assert f"do not power off n2 yet: {LEFT}" in cli.stderr
 
 
+@pytest.mark.parametrize(("kind", "verb"), [("node", "drain"), ("vm", "migrate")])
+def test_options_for_busy_guests_are_sent_and_their_result_is_shown(
+    cli: Cli, api: FakeApi, kind: str, verb: str
+) -> None:
+    note = "throttled by up to 30%, 146 ms of downtime"
+    api.on("POST", f"{kind}s/n2/actions/{verb}", Reply(DRAINED | {"notes": [note]}))
+    api.on("GET", "nodes/n2" if kind == "node" else f"migrations/{DRAINED['id']}", {})
+    assert cli.run(kind, verb, "n2", "--auto-converge", "--max-downtime-ms", "5000") == 0
+    body = api.sent("POST")[0].json()
+    assert (body["auto_converge"], body["max_downtime_ms"]) == (True, 5000)
+    assert note in cli.stderr
+
+
 def test_failed_drain_names_foreign_domains_that_it_leaves(cli: Cli, api: FakeApi) -> None:
     failed = an_operation("failed", "", kind="node.drain", target="node-2", error=INCOMPLETE)
     api.on("POST", "nodes/n2/actions/drain", Reply(failed))

@@ -11,6 +11,7 @@ import { Button } from "../parts/button.js";
 import { TextField } from "../parts/fields.js";
 import { Dialog } from "../parts/overlay.js";
 import { Band, DialogCommand, Loading, ProblemBand, Words } from "../parts/page.js";
+import { BusyOptions, busyFields, busyFlags } from "./busy_options.js";
 import { DrainProgress } from "./drain_progress.js";
 import { Candidates, inShort, usePlan } from "./plan.js";
 import { power } from "./vm.js";
@@ -71,6 +72,7 @@ export function DrainDialog({ node, close }) {
 function DrainPlan({ node, reason, setReason, close, onStart }) {
   const [skip, setSkip] = useState(/** @type {string[]} */ ([]));
   const [problem, setProblem] = useState(/** @type {ApiProblem | null} */ (null));
+  const [busy, setBusy] = useState(/** @type {import("./busy_options.js").BusyChoice} */ ({}));
   const keys = useRef(/** @type {Map<string, string>} */ (new Map())).current;
   const path = /** @type {const} */ (`/nodes/${node.id}/actions`);
   // After "Shut it down" the plan is another one.
@@ -86,7 +88,7 @@ function DrainPlan({ node, reason, setReason, close, onStart }) {
 
   /** @param {"drain" | "cordon"} verb */
   const order = async (verb) => {
-    const body = verb === "drain" ? { reason, skip } : { reason };
+    const body = verb === "drain" ? { reason, skip, ...busyFields(busy) } : { reason };
     const text = `${verb} ${JSON.stringify(body)}`;
     const key = keys.get(text) ?? newKey();
     keys.set(text, key);
@@ -130,11 +132,12 @@ function DrainPlan({ node, reason, setReason, close, onStart }) {
       ),
     ),
     leaving.length > 0 && h(Moving, { key: "moving", vms: leaving }),
+    moving.length > 0 && h(BusyOptions, { key: "busy", choice: busy, change: setBusy, problem }),
     answer.plan?.notes?.map((text) => h(Band, { key: text, look: "info" }, h(Words, { text }))),
     h(
       "div",
       { key: "buttons", class: "dialog-buttons" },
-      h(DialogCommand, { text: commandOf(node, reason, skipped) }),
+      h(DialogCommand, { text: commandOf(node, reason, skipped, busyFlags(busy)) }),
       !node.cordoned &&
         h(Button, { not, icon: "lock", onClick: () => order("cordon") }, "Cordon only"),
       h(
@@ -250,11 +253,13 @@ function whither(vm) {
  * @param {NodeRow} node
  * @param {string} reason
  * @param {Moved[]} skipped
+ * @param {string[]} flags
  */
-function commandOf(node, reason, skipped) {
+function commandOf(node, reason, skipped, flags) {
   const words = [
     ...(reason ? ["--reason", reason] : []),
     ...skipped.flatMap((each) => ["--skip", each.vm_name]),
+    ...flags,
   ];
   return ["novacron node drain", node.name, ...words.map(quoted)].join(" ");
 }

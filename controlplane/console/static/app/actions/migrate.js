@@ -8,6 +8,7 @@ import { Button } from "../parts/button.js";
 import { otherFaults } from "../parts/fields.js";
 import { Dialog } from "../parts/overlay.js";
 import { Band, DialogCommand, Loading, ProblemBand } from "../parts/page.js";
+import { BusyOptions, busyFields, busyFlags } from "./busy_options.js";
 import { CopyOptions, copyFields, copyFlags } from "./copy_options.js";
 import { Candidates, usePlan } from "./plan.js";
 
@@ -21,8 +22,11 @@ export function MigrateDialog({ vm, close }) {
   const key = useRef({ for: "", key: "" }).current;
   const path = `/vms/${vm.id}/actions/migrate`;
   const [choice, setChoice] = useState(/** @type {import("./copy_options.js").CopyChoice} */ ({}));
-  const order = { destination: picked?.node, ...copyFields(choice) };
-  const answer = usePlan(path, order);
+  const [busy, setBusy] = useState(/** @type {import("./busy_options.js").BusyChoice} */ ({}));
+  const place = { destination: picked?.node, ...copyFields(choice) };
+  const order = { ...place, ...busyFields(busy) };
+  // The plan does not depend on the downtime, which is out of range while it is being typed.
+  const answer = usePlan(path, { ...place, ...busyFields({ throttles: busy.throttles }) });
   // The plan for one destination has only that node's answer.
   const all = useRef(/** @type {PlannedVm | null} */ (null));
   const planned = answer.plan?.vms[0];
@@ -50,7 +54,7 @@ export function MigrateDialog({ vm, close }) {
   const latest = useRef(move);
   latest.current = move;
   useKeys([{ keys: "Ctrl+Enter", does: "Migrate", run: () => void latest.current() }]);
-  const options = [picked && `--to ${picked.name}`, ...copyFlags(choice)];
+  const options = [picked && `--to ${picked.name}`, ...copyFlags(choice), ...busyFlags(busy)];
   const command = ["novacron vm migrate", vm.name, ...options].filter(Boolean).join(" ");
   const isCopied = vm.phase === "Stopped" && !!first?.copy_gib;
   const shown = problem ?? answer.problem;
@@ -103,6 +107,16 @@ export function MigrateDialog({ vm, close }) {
           ? "Offline migration: the source files are deleted only after the copy is complete."
           : "Live migration: the VM keeps running and pauses briefly at switchover.",
       ),
+    hasTarget &&
+      vm.phase !== "Stopped" &&
+      h(BusyOptions, {
+        choice: busy,
+        problem: shown,
+        change: (next) => {
+          setProblem(null);
+          setBusy(next);
+        },
+      }),
     isCopied &&
       h(CopyOptions, {
         choice,

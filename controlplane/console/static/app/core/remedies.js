@@ -37,9 +37,9 @@ const REMEDIES = {
   node_lost: "Migrate again, or check the Placement tab of any pending VM.",
   migration_failed: "The VM is still running on its original node. Check the agents' logs.",
   migration_timed_out:
-    "The VM is still running on its original node. Retry under lighter load, or allow a longer pause.",
+    "The VM is still running on its original node. Retry under lighter load or, under KVM, with the options for busy guests.",
   migration_stalled:
-    "The VM is still running on its original node. Retry under lighter load, or allow a longer pause.",
+    "The VM is still running on its original node. Retry under lighter load or, under KVM, with the options for busy guests.",
   migration_tls_limit:
     "The VM is still running on its original node. Retry under lighter load, or while it is stopped.",
   guest_ended: "No action needed: the VM restarts as after any crash.",
