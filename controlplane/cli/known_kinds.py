@@ -57,10 +57,10 @@ cell.changed cell.created cell.deleted cell.joined cell.left
 cloud.changed cloud.created cloud.deleted
 cluster.backed_up cluster.certificate_failed cluster.certificate_issued cluster.certificate_removed
 cluster.certificate_set cluster.clock_doubted cluster.clock_trusted cluster.hub_joined
-cluster.hub_left cluster.leader_stepped_down cluster.made cluster.ovn_changed
+cluster.hub_left cluster.leader_stepped_down cluster.made cluster.not_shut_down cluster.ovn_changed
 cluster.rebalance_planned cluster.rebalance_requested cluster.rebalanced cluster.recovered
-cluster.restore_confirmed cluster.restored cluster.settings_changed cluster.store_repaired
-cluster.upgrade_finalized
+cluster.restore_confirmed cluster.restored cluster.settings_changed cluster.shut_down
+cluster.shutting_down cluster.started cluster.store_repaired cluster.upgrade_finalized
 event_rule.acted event_rule.changed event_rule.created event_rule.deleted event_rule.disabled
 event_rule.skipped event_rule.would_act
 event_sink.created event_sink.deleted event_sink.replayed event_sink.tested
@@ -147,7 +147,8 @@ cloud.change cloud.create cloud.delete
 cluster.backup cluster.change_settings cluster.confirm_restore cluster.create_cell_token
 cluster.finalize_upgrade cluster.join_hub cluster.leave_hub cluster.rebalance
 cluster.remove_certificate cluster.renew_certificate cluster.repair_store cluster.restore
-cluster.selftest cluster.set_cap cluster.set_cell_labels cluster.set_certificate cluster.step_down
+cluster.selftest cluster.set_cap cluster.set_cell_labels cluster.set_certificate cluster.shutdown
+cluster.start cluster.step_down
 event_rule.change event_rule.create event_rule.delete
 event_sink.create event_sink.delete event_sink.replay event_sink.test
 flavor.create flavor.delete flavor.share

@@ -25,6 +25,7 @@ from shared.catalog.index import CATALOG
 from shared.journals.exports import ExportJournal
 from shared.model import Node, Operation, Record, Vm
 from shared.records.backups import BackupSeries
+from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.network.routers import ProtectedHosts
@@ -166,7 +167,10 @@ _LISTED: dict[str, OnFirstUse | None] = {
         sagas=("node.watchdog_test",),
     ),
     "pool_loss": OnFirstUse(some_records={Node: _may_lack_a_pool}, sagas=("node.pool_fence",)),
-    "maintenance": OnFirstUse(),
+    "maintenance": OnFirstUse(
+        some_records={Cluster: lambda cluster: cluster.shutdown is not None},
+        paths=("cluster/actions/shutdown", "cluster/actions/start"),
+    ),
 }
 
 

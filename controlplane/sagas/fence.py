@@ -51,6 +51,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.fence_facts import find_hold, time_until_probes_s, would_unblock_a_vm
+from shared.derived.maintenance import is_shut_down
 from shared.derived.problems import problem
 from shared.journals.fencing import FenceJournal, Hold
 from shared.model import Node, NodeState
@@ -85,6 +86,7 @@ CLOCK_SKEW_MAX = timedelta(seconds=5)
 ON_LIMIT = timedelta(minutes=10)
 OFF_STEP = "off"
 _AUTOMATIC = (OffProof.DEVICE, OffProof.WATCHDOG)
+SHUT_DOWN = "the cluster is shut down"
 NO_DEVICES = "the node no longer has power devices"
 
 # Actions, in the order of the steps.
@@ -128,6 +130,8 @@ async def _off(context: StepContext) -> Outcome:
         return await _switch_off(context, node, left.total_seconds())
     # The last attempt has failed or was another leader's, or the node has answered in between.
     # Check the rules again before a new attempt.
+    if not journal.asked and is_shut_down(context.state.cluster()):
+        return Done(nothing_left(SHUT_DOWN))
     failed = bool(journal.fault) and not journal.term
     if failed and journal.asked:
         return Done(nothing_left(journal.fault))
@@ -193,6 +197,8 @@ def _reason_to_skip(context: StepContext, node: Node | None) -> str:
         return "the node is online again"
     if node.power is None or not node.power.devices:
         return NO_DEVICES
+    if not journal_of(context.operation).asked and is_shut_down(context.state.cluster()):
+        return SHUT_DOWN
     if not journal_of(context.operation).asked and not would_unblock_a_vm(context.state, node):
         return "no VM could run elsewhere without the node"
     return ""

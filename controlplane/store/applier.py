@@ -31,7 +31,7 @@ from typing import Any, TypeVar
 from msgspec import Struct
 
 from controlplane.commands.guard.exemptions import check_holds
-from controlplane.commands.guard.holds import Hold, restore_hold
+from controlplane.commands.guard.holds import Hold, restore_hold, shutdown_hold
 from controlplane.commands.transaction import Command, PreparedTransaction, Transaction
 from controlplane.ports.tracing import Annotate
 from controlplane.state.cluster_state import ClusterState
@@ -156,7 +156,8 @@ class Applier:
 
     def holds(self, now: datetime) -> list[Hold]:
         """Return the holds on automation, for a commit with the date ``now``."""
-        found = restore_hold(self._state.cluster()), self._clock_hold(now)
+        cluster = self._state.cluster()
+        found = restore_hold(cluster), self._clock_hold(now), shutdown_hold(cluster)
         return [hold for hold in found if hold is not None]
 
     def trusts_clock(self, now: datetime) -> bool:

@@ -25,6 +25,7 @@ from controlplane.telemetry.stuck_vms import VmHealth, VmWatch, is_unreachable
 from controlplane.telemetry.windows import Windows
 from shared.catalog.index import CATALOG
 from shared.derived.hardware_signs import FAILING, WORDS
+from shared.derived.maintenance import is_shut_down
 from shared.derived.watchdogs import watchdog_standing
 from shared.model import Node, NodeState
 from shared.parts.node_power import NodeLossSettings, WatchdogState
@@ -156,7 +157,7 @@ class HealthFigures:
         for position, versioned in enumerate(list(self._state.nodes.values()), start=1):
             node = versioned.record
             key = (node.name, node.id)
-            unreachable[key] = int(is_missing(node, now, left_alone))
+            unreachable[key] = int(is_missing(node, now, left_alone) and not is_shut_down(cluster))
             off[key] = int(node.is_off and not (node.lost or node.hands_off))
             duplicates[key] = int(bool(node.other_machine and node.other_machine.is_recent(now)))
             unable[key] = int(cannot_run_guests(node))

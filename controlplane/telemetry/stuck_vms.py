@@ -15,6 +15,7 @@ from msgspec import Struct
 
 from controlplane.state.cluster_state import ClusterState, Versioned
 from controlplane.telemetry.progress import ProgressBoard
+from shared.derived.maintenance import is_shut_down
 from shared.derived.start_order import start_wait
 from shared.derived.vm_properties import NICS_ATTACHED, PLACED, condition, is_watched, may_have_run
 from shared.journals.migration import MigrationStage
@@ -60,7 +61,7 @@ class VmWatch:
         cluster = self._state.cluster()
         restored = None if cluster is None else cluster.restored
         # Until all nodes have reported, nothing is started, and people see to that.
-        is_recovering = restored is not None and restored.recovering
+        is_halted = (restored is not None and restored.recovering) or is_shut_down(cluster)
         down: dict[str, datetime] = {}
         emulated: Counter[str] = Counter()
         disconnected = 0
@@ -71,7 +72,7 @@ class VmWatch:
                 disconnected += condition(vm, NICS_ATTACHED) is not None
                 if vm.status.virtualization == EMULATION and self._should_have_kvm(vm):
                     emulated[attempt.node] += 1
-            elif not is_recovering and _should_run(vm) and not self._is_excused(vm):
+            elif not is_halted and _should_run(vm) and not self._is_excused(vm):
                 down[vm.id] = self._down.get(vm.id) or _waits_since(vm, now)
             if position % VMS_AT_ONCE == 0:
                 await asyncio.sleep(0)

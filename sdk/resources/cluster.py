@@ -13,7 +13,13 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import Resource, WriteOptions
 from ..views.certificate import CertificateView
-from ..views.cluster import ClusterView, RestoreReview, SettingsView
+from ..views.cluster import (
+    ClusterShutdownPlan,
+    ClusterStartPlan,
+    ClusterView,
+    RestoreReview,
+    SettingsView,
+)
 from ..views.resource import VolumeView
 from ..views.vm_recovery import RecoveryView, UnrecordedFiles
 
@@ -255,3 +261,61 @@ class ClusterResource(Resource):
         return self._calls.send(
             "POST", "/api/v1/cluster/certificate/actions/renew", None, {}, **options
         ).decode(CertificateView)
+
+    def shutdown(
+        self, *, deadline_s: int | UnsetType = UNSET, **options: Unpack[WriteOptions]
+    ) -> ClusterView:
+        """Disarm all watchdogs, suspend HA, and shut all guests down in reverse start order.
+
+        Guests and jobs that still run after ``deadline_s`` are powered off.
+
+        ``POST /api/v1/cluster/actions/shutdown``
+        """
+        return self._calls.send(
+            "POST", "/api/v1/cluster/actions/shutdown", None, {"deadline_s": deadline_s}, **options
+        ).decode(ClusterView)
+
+    def plan_shutdown(self, *, deadline_s: int | UnsetType = UNSET) -> ClusterShutdownPlan:
+        """Return what ``shutdown`` would do, and change nothing.
+
+        Guests and jobs that still run after ``deadline_s`` are powered off.
+
+        ``POST /api/v1/cluster/actions/shutdown``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/cluster/actions/shutdown",
+            {"dry_run": True},
+            {"deadline_s": deadline_s},
+        ).decode(ClusterShutdownPlan)
+
+    def start(
+        self, *, wait_for_nodes_s: int | UnsetType = UNSET, **options: Unpack[WriteOptions]
+    ) -> ClusterView:
+        """End the cluster's shutdown: start the VMs that ran, and resume HA.
+
+        VMs start once all nodes are connected, or after ``wait_for_nodes_s`` without them.
+
+        ``POST /api/v1/cluster/actions/start``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/cluster/actions/start",
+            None,
+            {"wait_for_nodes_s": wait_for_nodes_s},
+            **options,
+        ).decode(ClusterView)
+
+    def plan_start(self, *, wait_for_nodes_s: int | UnsetType = UNSET) -> ClusterStartPlan:
+        """Return what ``start`` would do, and change nothing.
+
+        VMs start once all nodes are connected, or after ``wait_for_nodes_s`` without them.
+
+        ``POST /api/v1/cluster/actions/start``
+        """
+        return self._calls.send(
+            "POST",
+            "/api/v1/cluster/actions/start",
+            {"dry_run": True},
+            {"wait_for_nodes_s": wait_for_nodes_s},
+        ).decode(ClusterStartPlan)

@@ -13,6 +13,20 @@ from msgspec import Struct
 from ..errors import FieldError
 
 
+class ClusterShutdownPlan(Struct, frozen=True):
+    guests: int = 0
+    jobs: int = 0
+    cloud_vms: int = 0
+    run: str | None = None
+    concerns: tuple[str, ...] = ()
+
+
+class ClusterStartPlan(Struct, frozen=True):
+    is_shut_down: bool = False
+    vms: int = 0
+    missing_nodes: tuple[str, ...] = ()
+
+
 class LeaderView(Struct, frozen=True):
     replica: str = ""
     url: str = ""
@@ -65,6 +79,16 @@ class ClockDoubtView(Struct, frozen=True):
     detail: str = ""
 
 
+class ShutdownView(Struct, frozen=True):
+    state: str = ""
+    by: str = ""
+    since: datetime | None = None
+    deadline_s: int = 0
+    left_s: int = 0
+    guests: int = 0
+    concerns: tuple[str, ...] = ()
+
+
 class OvnService(Struct, frozen=True):
     state: str = ""
     replica: str = ""
@@ -95,6 +119,7 @@ class ClusterView(Struct, frozen=True):
     vms: int = 0
     restore: RestoreView | None = None
     clock_doubt: ClockDoubtView | None = None
+    shutdown: ShutdownView | None = None
     backed_up_at: datetime | None = None
     backup_interval_s: int | None = None
     ovn: OvnService | None = None

@@ -17,9 +17,14 @@ from shared.records.cluster import Cluster
 _OPEN_STAGES = (UpdateStage.CHECKING, UpdateStage.EVACUATING)
 
 
+def is_shut_down(cluster: Cluster | None) -> bool:
+    """Return whether no VM starts, and HA is suspended: from the shutdown until the start."""
+    return cluster is not None and cluster.shutdown is not None
+
+
 def start_ban(cluster: Cluster | None, node: Node, vm: Vm) -> str:
     """Return why a VM must not start on a node; empty if it may."""
-    if cluster is not None and cluster.shutdown is not None:
+    if is_shut_down(cluster):
         return "the cluster is shut down until novacron cluster start"
     mark = node.maintenance
     if mark is None or mark.stage in _OPEN_STAGES:

@@ -5,6 +5,9 @@ from __future__ import annotations
 from shared.model import Node, NodeState
 from shared.parts.node_power import WatchdogState
 
+# A report has this reason once the leader has told the daemon.
+SHUT_DOWN = "the cluster is shut down"
+
 
 def watchdog_standing(node: Node) -> tuple[WatchdogState, str]:
     """Return the state of the node's watchdog, and why. The last report may predate a change."""
@@ -15,6 +18,8 @@ def watchdog_standing(node: Node) -> tuple[WatchdogState, str]:
         return WatchdogState.PAUSED, "the node is cordoned with --hands-off"
     if (until := watchdog.paused_until) is not None:
         return WatchdogState.PAUSED, f"it is paused until {until:%Y-%m-%d %H:%M} UTC"
+    if watchdog.report.why == SHUT_DOWN:
+        return WatchdogState.PAUSED, SHUT_DOWN
     if node.state is not NodeState.READY:
         return WatchdogState.FAULTY, "the node is not connected"
     if watchdog.report.state in (WatchdogState.DISABLED, WatchdogState.PAUSED):
@@ -33,7 +38,8 @@ def is_disarmed(node: Node) -> bool:
     is_paused = watchdog.paused_until is not None
     if is_paused and report.pause == watchdog.paused_until:
         return True
-    return (is_paused or node.hands_off or not watchdog.enabled) and not report.may_arm
+    is_wanted = is_paused or node.hands_off or not watchdog.enabled or report.why == SHUT_DOWN
+    return is_wanted and not report.may_arm
 
 
 def partner_names(node: Node) -> tuple[str, ...]:

@@ -18,6 +18,7 @@ from controlplane.features.clouds.schemas import CloudPlan
 from controlplane.features.exports.schemas import CapturePlan, ExportPlan
 from controlplane.features.federation.services.global_vms import CellPlanView
 from controlplane.features.federation.services.joining import JoinPlan
+from controlplane.features.maintenance.schemas import ClusterShutdownPlan, ClusterStartPlan
 from controlplane.features.peers.services.migrations import PeerMigrationPlan
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
 from controlplane.features.recovery.services.failovers import RecoveryOutlook
@@ -59,7 +60,10 @@ MODULES: dict[str, tuple[str, ...]] = {
         "NewJoinTokenView",
     ),
     "node_hardware": ("NodeHardwareView",),
-    "cluster": ("ClusterView", "FindingList", "RestoreReview", "SettingsView"),
+    "cluster": (
+        *("ClusterShutdownPlan", "ClusterStartPlan", "ClusterView"),
+        *("FindingList", "RestoreReview", "SettingsView"),
+    ),
     "vm_recovery": ("RecoveryView", "UnrecordedFiles"),
     "certificate": ("CertificateView",),
     "capacity": ("CapacityView", "FitView", "SummaryView"),
@@ -175,6 +179,8 @@ def _answers() -> list[type[Struct]]:
     ]
     return [
         *views,
+        ClusterShutdownPlan,
+        ClusterStartPlan,
         PlanView,
         RecoveryOutlook,
         RebalancePlanView,

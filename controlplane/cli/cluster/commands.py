@@ -13,6 +13,7 @@ from controlplane.cli.cluster.restore import restore
 from controlplane.cli.cluster.restore_review import restore_review
 from controlplane.cli.cluster.selftest import selftest
 from controlplane.cli.cluster.settings import settings
+from controlplane.cli.cluster.shutdown import describe, shutdown, start
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
@@ -138,6 +139,8 @@ cluster.add_command(restore)
 cluster.add_command(restore_review)
 cluster.add_command(selftest)
 cluster.add_command(settings)
+cluster.add_command(shutdown)
+cluster.add_command(start)
 
 
 @cluster.command("finalize-upgrade")
@@ -189,6 +192,7 @@ def _status_fields(seen: ClusterView, now: datetime) -> list[tuple[str, str]]:
         ("Name", seen.cell),
         ("Version", f"{seen.version}, schema level {seen.schema_level}, epoch {seen.epoch}"),
         *([("Upgrade", _upgrade(seen))] if seen.upgrade_pending else []),
+        *([("Shutdown", describe(seen.shutdown))] if seen.shutdown else []),
         ("Leader", leads),
         ("Replicas", "\n".join(replicas) or out.NOTHING),
         ("Members", f"{reachable} of {len(members)} reachable"),

@@ -72,6 +72,21 @@ def effects_since(transaction: Transaction, savepoint: Savepoint) -> Iterator[Ef
         yield from _of_operation(transaction, operation)
 
 
+def failover_since(transaction: Transaction, savepoint: Savepoint) -> str:
+    """Return what a command does that a shutdown forbids besides the effects; empty if nothing."""
+    for operation in transaction.operations_begun_since(savepoint):
+        if operation.saga is not None:
+            return f"begin {operation.kind}"
+    for before, after in transaction.changes_since(savepoint) if transaction.saga is None else ():
+        if before is None and isinstance(after, Vm) and after.member is not None:
+            return "add a member to a VM group"
+        if isinstance(before, Vm) and isinstance(after, Vm) and not after.deleting:
+            is_placed = before.status.node is not None and not is_watched(before)
+            if is_placed and before.status.node != after.status.node:
+                return "move a VM to another node"
+    return ""
+
+
 def _of_change(transaction: Transaction, before: Record, after: Record | None) -> Iterator[Effect]:
     match before, after:
         case Vm(deleting=False), Vm(deleting=False) as changed:

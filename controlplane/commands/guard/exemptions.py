@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.forwardable import feature_of
-from controlplane.commands.guard.effects import Effect, EffectKind, effects_since
+from controlplane.commands.guard.effects import Effect, EffectKind, effects_since, failover_since
 from controlplane.commands.guard.holds import Hold, HoldCause
 from controlplane.commands.node.fencing import FENCE
 from controlplane.commands.node.lost_nodes import ClearLostNode
@@ -26,6 +26,8 @@ from shared.records.deleted import Deleted, PurgeCause
 from shared.records.standbys import Standby, StandbySeries
 from shared.records.vm_groups import VmGroup
 from shared.runtime.codec import pack
+
+_RECORDS_FACTS = (ObserveVms, ObserveVm, SettleVm, ClearLostNode)
 
 
 class Case(Struct, frozen=True):
@@ -190,6 +192,10 @@ def check_holds(
     """Raise AutomationOnHold unless each effect of a decided command is exempt from each hold."""
     if isinstance(command, Conditional):
         command = command.command
+    is_shut_down = any(hold.cause is HoldCause.SHUTDOWN for hold in holds)
+    is_decision = is_shut_down and not isinstance(command, _RECORDS_FACTS)
+    if is_decision and (what := failover_since(transaction, savepoint)):
+        raise AutomationOnHold(f"automation must not {what} {HoldCause.SHUTDOWN.value}")
     for effect in effects_since(transaction, savepoint):
         for hold in holds:
             case = Case(effect, hold, command, transaction, savepoint)

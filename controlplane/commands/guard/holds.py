@@ -23,6 +23,7 @@ class HoldCause(enum.Enum):
 
     RESTORE = "until the restore is reviewed (novacron cluster restore-review)"
     CLOCK = "while the leader's clock is in doubt"
+    SHUTDOWN = "while the cluster is shut down"
 
 
 class Hold(Struct, frozen=True):
@@ -46,6 +47,11 @@ def restore_hold(cluster: Cluster | None) -> Hold | None:
     if restored is None or not restored.awaits_review:
         return None
     return Hold(HoldCause.RESTORE, restored.at)
+
+
+def shutdown_hold(cluster: Cluster | None) -> Hold | None:
+    shutdown = None if cluster is None else cluster.shutdown
+    return None if shutdown is None else Hold(HoldCause.SHUTDOWN, shutdown.since)
 
 
 class ConfirmRestore(Struct, frozen=True, kw_only=True, tag="confirm_restore"):

@@ -51,6 +51,7 @@ from controlplane.commands.vm.outside_changes import (
     with_reported_files,
 )
 from shared.derived.live_changes import has_open_attempt
+from shared.derived.maintenance import is_shut_down
 from shared.derived.states import (
     IO_FAULTS,
     RUNNING_POWERS,
@@ -63,6 +64,7 @@ from shared.derived.vm_properties import (
     disks_change,
     is_held_for_maintenance,
     is_held_for_revert,
+    is_job,
     is_moving,
     is_watched,
     nodes_of,
@@ -365,6 +367,8 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         generation=report.generation,
         detail=_end_detail(vm, report),
     )
+    if _ends_with_cluster(transaction, vm):
+        vm = replace(vm, status=replace(vm.status, held_generation=report.generation))
     if is_held_for_maintenance(vm):
         return queued(transaction, vm)
     if _is_end_wanted(vm) or falls_back:
@@ -375,6 +379,15 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         # The guest shut itself down: that becomes its desired state.
         return replace(vm, spec=replace(vm.spec, power=Power.STOPPED))
     return after_crash(transaction, vm, report.fault)
+
+
+def _ends_with_cluster(transaction: Transaction, vm: Vm) -> bool:
+    """Return whether a guest has ended before its turn in a shutdown, as by its own UPS client."""
+    request = vm.request
+    is_asked = request is not None and request.generation == attempt_generation(vm)
+    if request is not None and is_asked and request.kind is RequestKind.SOFT_SHUTDOWN:
+        return False
+    return is_shut_down(transaction.cluster()) and not (is_job(vm) or _is_end_wanted(vm))
 
 
 def _is_end_wanted(vm: Vm) -> bool:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from controlplane.feature import Feature, TermSetup
 from controlplane.features.maintenance.reconcilers.rolls import AdvanceRuns
+from controlplane.features.maintenance.reconcilers.shutdown import ShutDown
 from controlplane.features.maintenance.routes import ROUTES
 from controlplane.features.maintenance.services import RUNS
 
@@ -12,6 +13,7 @@ def _on_term(setup: TermSetup) -> None:
     replica = setup.replica
     store, name = replica.resources.store, replica.settings.name
     setup.run_periodically(AdvanceRuns(setup.term, setup.capacity, store, name, replica.replicas))
+    setup.run_periodically(ShutDown(setup.term))
 
 
 FEATURE = Feature(name="maintenance", kinds=(RUNS,), routes=ROUTES, on_term=_on_term)

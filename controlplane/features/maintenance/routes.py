@@ -1,4 +1,4 @@
-"""Defines the routes of maintenance runs, besides those of their resource kind."""
+"""Defines the routes of maintenance runs, besides those of their kind, and of the shutdown."""
 
 from __future__ import annotations
 
@@ -34,5 +34,17 @@ ROUTES: tuple[Route, ...] = (
         services.report_step,
         "Report the result of a check, or the start or end of a node's update command",
         answers_once=True,
+    ),
+    post(
+        "/cluster/actions/shutdown",
+        services.shut_down_cluster,
+        "Disarm all watchdogs, suspend HA, and shut all guests down in reverse start order",
+        plan=services.plan_shutdown,
+    ),
+    post(
+        "/cluster/actions/start",
+        services.start_cluster,
+        "End the cluster's shutdown: start the VMs that ran, and resume HA",
+        plan=services.plan_start,
     ),
 )

@@ -121,3 +121,36 @@ class MaintenanceRunList(Struct, frozen=True, kw_only=True):
     items: tuple[MaintenanceRunView, ...]
     next_cursor: str | None
     revision: str
+
+
+class ClusterShutdownOrder(Struct, frozen=True, kw_only=True):
+    """Guests and jobs that still run after ``deadline_s`` are powered off."""
+
+    deadline_s: Annotated[int, Meta(ge=10, le=86_400)] = 300
+
+
+class ClusterStartOrder(Struct, frozen=True, kw_only=True):
+    """VMs start once all nodes are connected, or after ``wait_for_nodes_s`` without them."""
+
+    wait_for_nodes_s: Annotated[int, Meta(ge=0, le=86_400)] = 0
+
+
+class ClusterShutdownPlan(Struct, frozen=True, kw_only=True):
+    """``guests`` would be shut down, and ``jobs`` powered off at the deadline; ``cloud_vms`` stay.
+
+    ``run`` is the maintenance run that would be cancelled. The ``concerns`` would remain.
+    """
+
+    guests: int
+    jobs: int
+    cloud_vms: int
+    run: str | None
+    concerns: tuple[str, ...]
+
+
+class ClusterStartPlan(Struct, frozen=True, kw_only=True):
+    """``vms`` wait for the start; ``missing_nodes`` are unreachable (at most 100)."""
+
+    is_shut_down: bool
+    vms: int
+    missing_nodes: tuple[str, ...]

@@ -8,7 +8,7 @@ from datetime import datetime
 from msgspec.structs import asdict
 
 from controlplane.commands.transaction import Command
-from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, not_upgraded, require_level
 from controlplane.features.maintenance.commands.runs import (
     CancelRun,
     DeleteRun,
@@ -16,8 +16,13 @@ from controlplane.features.maintenance.commands.runs import (
     StartRun,
     is_in_doubt,
 )
+from controlplane.features.maintenance.commands.shutdown import ShutDownCluster, StartCluster
 from controlplane.features.maintenance.commands.terminals import RenewLease, Report, ReportStep
 from controlplane.features.maintenance.schemas import (
+    ClusterShutdownOrder,
+    ClusterShutdownPlan,
+    ClusterStartOrder,
+    ClusterStartPlan,
     LeaseRenewal,
     MaintenanceRunList,
     MaintenanceRunView,
@@ -26,14 +31,20 @@ from controlplane.features.maintenance.schemas import (
     RunResumption,
     StepReport,
 )
-from controlplane.services.context import Context, Principal, write_permission
+from controlplane.features.maintenance.shutdown_order import concerns, has_guest
+from controlplane.services.cluster.cluster import NAMES_SHOWN_MAX, show_cluster
+from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.node.selectors import selected_ids
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
+from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import find_node, needs
 from controlplane.state.cluster_state import ClusterState, Versioned
+from shared.derived.maintenance import is_shut_down
+from shared.derived.start_order import is_meant_to_start
+from shared.derived.vm_properties import is_held_for_maintenance, is_job
 from shared.errors import FieldError, ValidationFailed
-from shared.model import Node
+from shared.model import Node, NodeState
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.records.maintenance import (
     RUN_NODES_MAX,
@@ -208,3 +219,62 @@ RUNS = ResourceKind(
     delete=lambda run_id, by: DeleteRun(run_id=run_id, by=by),
     deletes="Delete a maintenance run that has ended",
 )
+
+
+@needs(Permission.CLUSTER_WRITE)
+async def shut_down_cluster(
+    context: Context, principal: Principal, order: ClusterShutdownOrder
+) -> ClusterView:
+    """Begin the shutdown. Raises Forbidden, UpgradeUnfinished, and what committing raises."""
+    _check_replicas(context)
+    await context.execute(ShutDownCluster(deadline_s=order.deadline_s, by=principal.author))
+    return await show_cluster(context, principal)
+
+
+@needs(Permission.CLUSTER_WRITE)
+async def plan_shutdown(
+    context: Context, principal: Principal, order: ClusterShutdownOrder
+) -> ClusterShutdownPlan:
+    _check_replicas(context)
+    nodes = {node_id: stored.record for node_id, stored in context.state.nodes.items()}
+    connected = {node.id for node in nodes.values() if node.state is NodeState.READY}
+    vms = [stored.record for stored in context.state.vms.values()]
+    guests = [vm for vm in vms if has_guest(vm)]
+    runs = (stored.record for stored in context.state.all_of(MaintenanceRun))
+    return ClusterShutdownPlan(
+        guests=sum(not is_job(vm) for vm in guests),
+        jobs=sum(map(is_job, guests)),
+        cloud_vms=sum(vm.cloud is not None for vm in vms),
+        run=next((run.name for run in runs if run.is_active), None),
+        concerns=concerns(nodes, vms, connected, is_late=False),
+    )
+
+
+def _check_replicas(context: Context) -> None:
+    """A leader of the previous release would take each guest's end for its owner's wish."""
+    if any(not_upgraded((), context.replicas(), {})):
+        require_level(context.state, REVIEW_LEVEL, "a cluster shutdown")
+
+
+@needs(Permission.CLUSTER_WRITE)
+async def start_cluster(
+    context: Context, principal: Principal, order: ClusterStartOrder
+) -> ClusterView:
+    """End a shutdown. Raises Forbidden, and what committing raises."""
+    wait_s = order.wait_for_nodes_s
+    await context.execute(StartCluster(wait_for_nodes_s=wait_s, by=principal.author))
+    return await show_cluster(context, principal)
+
+
+@needs(Permission.CLUSTER_WRITE)
+async def plan_start(
+    context: Context, principal: Principal, order: ClusterStartOrder
+) -> ClusterStartPlan:
+    vms = (stored.record for stored in context.state.vms.values())
+    nodes = (stored.record for stored in context.state.nodes.values())
+    missing = sorted(node.name for node in nodes if node.state is not NodeState.READY)
+    return ClusterStartPlan(
+        is_shut_down=is_shut_down(context.state.cluster()),
+        vms=sum(is_meant_to_start(vm) and is_held_for_maintenance(vm) for vm in vms),
+        missing_nodes=tuple(missing[:NAMES_SHOWN_MAX]),
+    )

@@ -36,6 +36,7 @@ from controlplane.scheduler.moves import loss_blocker, needs_standby
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled
 from controlplane.state.cluster_state import Changes
+from shared.derived.maintenance import is_shut_down
 from shared.derived.standby_rules import standby_of, usable_copies, why_not_by_itself
 from shared.derived.start_order import start_wait
 from shared.derived.vm_properties import PLACED, condition, is_moving
@@ -106,6 +107,8 @@ class RestartLostVms:
             return
         for node in lost:
             await self._empty_leftovers(node)
+        if is_shut_down(self._term.state.cluster()):
+            return
         waiting = [(vm, node) for node in lost for vm in self._to_restart(node)]
         restartable = [(vm, node) for vm, node in waiting if self._may_leave(vm, node)]
         restartable.sort(key=self._priority)

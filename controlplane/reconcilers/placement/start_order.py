@@ -11,6 +11,7 @@ from controlplane.commands.restored import is_recovering
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.scheduler.start_order import Age, Entry, plan_order
+from shared.derived.maintenance import is_shut_down
 from shared.model import Node
 
 
@@ -25,7 +26,7 @@ class OrderStarts:
 
     async def reconcile(self) -> None:
         state, clock = self._term.state, self._term.clock
-        if is_recovering(state.cluster()):
+        if is_recovering(state.cluster()) or is_shut_down(state.cluster()):
             return  # No VM can start, so no delay may pass.
         known, self._origins = self._origins, {}
         now, now_s = clock.now(), clock.boottime_s()

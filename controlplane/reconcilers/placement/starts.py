@@ -34,6 +34,9 @@ class PermitStarts:
         self._refused: dict[str, tuple[Vm, int, datetime]] = {}
 
     async def reconcile(self) -> None:
+        cluster = self._term.state.cluster()
+        if cluster is not None and cluster.shutdown is not None and cluster.shutdown.guests:
+            return  # Noting the ban in each VM would slow the shutdown of the others.
         waiting = self._term.state.vm_ids_to_start()
         self._refused = {vm_id: self._refused[vm_id] for vm_id in waiting if vm_id in self._refused}
         due = [vm_id for vm_id in waiting if self._is_due(vm_id)]

@@ -28,6 +28,7 @@ from controlplane.scheduler.moves import cold_request
 from controlplane.scheduler.place import reasons_against
 from controlplane.scheduler.planner import Placement, Planner
 from controlplane.scheduler.request import Load, ReservedCapacity, Ruled
+from shared.derived.maintenance import is_shut_down
 from shared.derived.unpinned_vms import (
     NODES_TRIED_MAX,
     is_proven_stopped,
@@ -112,7 +113,7 @@ class SeekOtherNodes:
 
     async def reconcile(self) -> None:
         now = self._term.clock.now()
-        if is_recovering(self._term.state.cluster()):
+        if is_recovering(cluster := self._term.state.cluster()) or is_shut_down(cluster):
             return
         self._forget(now)
         await self._forget_unreachable_nodes()

@@ -163,6 +163,14 @@ def _holds(cluster: ClusterView) -> Iterator[Issue]:
             detail=f"{cluster.clock_doubt.detail}, so schedules, expiry and retention are on hold",
             remedy="check the clocks of the leader and the nodes (timedatectl)",
         )
+    if cluster.shutdown is not None:
+        yield Issue(
+            code=FindingCode.CLUSTER_SHUT_DOWN,
+            name="cluster",
+            detail="the cluster is shut down, so no VM starts and HA is suspended",
+            remedy="novacron cluster start",
+            since=cluster.shutdown.since,
+        )
 
 
 def check_replica_certificates(replicas: Iterable[Replica], now: datetime) -> Iterator[Issue]:

@@ -23,6 +23,7 @@ from controlplane.services.schemas.cluster_views import (
     NodeCounts,
     ReplicaView,
     RestoreView,
+    ShutdownView,
     StoreView,
 )
 from controlplane.services.schemas.record_views import view_from
@@ -151,12 +152,20 @@ async def show_cluster(context: Context, principal: Principal) -> ClusterView:
         vms=_vm_count(state, principal.scope),
         restore=_restore(state, cluster, principal),
         clock_doubt=view_from(ClockDoubtView, doubt, detail=doubt.detail) if doubt else None,
+        shutdown=_shutdown(cluster, principal),
         backed_up_at=cluster.backed_up_at,
         backup_interval_s=_backup_interval_s(state),
         ovn=cluster.ovn,
         not_switched_off=tuple(islice(held_nodes(state), NAMES_SHOWN_MAX)),
         revision=cluster_revision(state),
     )
+
+
+def _shutdown(cluster: Cluster, principal: Principal) -> ShutdownView | None:
+    if (shutdown := cluster.shutdown) is None:
+        return None
+    concerns = shutdown.concerns if Permission.VMS_READ in principal.permissions else ()
+    return view_from(ShutdownView, shutdown, concerns=concerns)
 
 
 def _backup_interval_s(state: ClusterState) -> int | None:

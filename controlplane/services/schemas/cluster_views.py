@@ -9,6 +9,7 @@ from msgspec import Struct
 from controlplane.store.port import Room
 from controlplane.telemetry.progress import Progress as Progress
 from shared.errors import FieldError
+from shared.parts.cluster.maintenance import ShutdownState
 from shared.parts.ovn import OvnService
 
 
@@ -92,6 +93,25 @@ class ClockDoubtView(Struct, frozen=True, kw_only=True):
     detail: str
 
 
+class ShutdownView(Struct, frozen=True, kw_only=True):
+    """From ``cluster shutdown`` until ``cluster start``, no VM starts and HA is suspended.
+
+    Only in the state ``down`` has the leader seen that all machines can be switched off; in
+    ``incomplete`` it has done what it can, and ``concerns`` remain (at most 50; empty for callers
+    who may not read VMs). ``guests`` still run on connected nodes, and are powered off in
+    ``left_s``. While ``starting``, that is the rest of the wait for nodes, and ``by`` and ``since``
+    are of the start.
+    """
+
+    state: ShutdownState
+    by: str
+    since: datetime
+    deadline_s: int
+    left_s: int
+    guests: int
+    concerns: tuple[str, ...]
+
+
 class HeldNode(Struct, frozen=True, kw_only=True):
     """An unreachable node that is not being fenced, and the reason."""
 
@@ -127,6 +147,7 @@ class ClusterView(Struct, frozen=True, kw_only=True):
     vms: int
     restore: RestoreView | None
     clock_doubt: ClockDoubtView | None
+    shutdown: ShutdownView | None
     backed_up_at: datetime | None
     backup_interval_s: int | None
     ovn: OvnService | None

@@ -27,6 +27,7 @@ class FindingCode(enum.StrEnum):
     VMS_UNRECORDED = "vms_unrecorded"
     DELETION_UNCONFIRMED = "deletion_unconfirmed"
     CLOCK_IN_DOUBT = "clock_in_doubt"
+    CLUSTER_SHUT_DOWN = "cluster_shut_down"
     PUBLIC_CERTIFICATE_EXPIRES = "public_certificate_expires"
     PUBLIC_CERTIFICATE_NOT_RENEWED = "public_certificate_not_renewed"
     PUBLIC_CERTIFICATE_NOT_SERVED = "public_certificate_not_served"

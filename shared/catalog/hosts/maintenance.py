@@ -26,6 +26,11 @@ ENTRIES = (
     Routine("node.updated", "was updated"),
     Problem("node.not_updated", "was not updated", cause="reason"),
     Routine("vm.stopping_for_maintenance", "is shutting down for maintenance"),
+    Routine("cluster.shutting_down", "is shutting down"),
+    Routine("cluster.shut_down", "is shut down: its machines can be switched off"),
+    Problem("cluster.not_shut_down", "is not shut down completely", cause="reason"),
+    Routine("cluster.started", "was started"),
+    Audited("cluster", "shutdown start"),
     Audited("maintenance_run", "cancel resume"),
     Audited("node", "update"),
 )

@@ -8,6 +8,9 @@ from msgspec import Struct
 
 from shared.text.open_enum import OpenEnum
 
+# After the deadline of a shutdown, nodes have this long to power their guests off.
+POWER_OFF_S = 15
+
 
 class UpdateStage(OpenEnum):
     """The stages of a node's update, in their order.
@@ -77,9 +80,28 @@ class NodeMaintenance(Struct, frozen=True, kw_only=True, gc=False):
     earlier_cordon: EarlierCordon | None = None
 
 
+class ShutdownState(OpenEnum):
+    """DOWN: the machines can be switched off. INCOMPLETE: the same, but for the concerns."""
+
+    STOPPING = "stopping"
+    DOWN = "down"
+    INCOMPLETE = "incomplete"
+    STARTING = "starting"
+    UNKNOWN = "unknown"
+
+
 class ClusterShutdown(Struct, frozen=True, kw_only=True, gc=False):
-    """From ``cluster shutdown`` until ``cluster start``, no VM starts and HA is suspended."""
+    """From ``cluster shutdown`` until ``cluster start``, no VM starts and HA is suspended.
+
+    ``by`` and ``since`` are of the last of these requests. The leader writes the rest: ``left_s``
+    until the deadline, or of the wait for nodes at the start; the ``guests`` that still run on
+    connected nodes; and the ``concerns`` against switching the machines off.
+    """
 
     by: str
     since: datetime
     deadline_s: int
+    left_s: int = 0
+    state: ShutdownState = ShutdownState.STOPPING
+    guests: int = 0
+    concerns: tuple[str, ...] = ()

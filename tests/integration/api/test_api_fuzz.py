@@ -84,7 +84,7 @@ def _schema(names: dict[str, Any]) -> Any:
 
 # Asked to step down again and again the replica leads now and then only, and says so with 503. What
 # odd requests of that route come to is for tests/unit/core/services/test_step_down.py.
-ANY = _schema({}).exclude(path_regex="/actions/step-down$")
+ANY = _schema({}).exclude(path_regex="/cluster/actions/(step-down|shutdown)$")
 ABOUT_EXISTING = _schema(EXISTING).include(path_regex="{(vm|node|image)}")
 
 

@@ -422,6 +422,8 @@ RULES: dict[str, Needs] = {
     "POST /cluster/actions/finalize-upgrade": RULE_CELL,
     "POST /cluster/actions/confirm-restore": RULE_CELL,
     "POST /cluster/actions/step-down": RULE_CELL,
+    "POST /cluster/actions/shutdown": RULE_CELL,
+    "POST /cluster/actions/start": RULE_CELL,
     "POST /cluster/actions/recover-vms": RULE_CELL,
     "POST /cluster/actions/recover-volume": RULE_CELL,
     "POST /cluster/actions/repair-store": RULE_CELL,

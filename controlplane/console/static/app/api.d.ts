@@ -428,6 +428,8 @@ export interface Answers {
   "POST /maintenance-runs/{}/actions/resume": MaintenanceRunView;
   "POST /maintenance-runs/{}/actions/renew": MaintenanceRunView;
   "POST /maintenance-runs/{}/actions/report": MaintenanceRunView;
+  "POST /cluster/actions/shutdown": ClusterView | ClusterShutdownPlan;
+  "POST /cluster/actions/start": ClusterView | ClusterStartPlan;
 }
 
 /** The bodies of requests, in the same way. */
@@ -600,6 +602,8 @@ export interface Bodies {
   "POST /maintenance-runs/{}/actions/resume": RunResumptionInput;
   "POST /maintenance-runs/{}/actions/renew": LeaseRenewalInput;
   "POST /maintenance-runs/{}/actions/report": StepReportInput;
+  "POST /cluster/actions/shutdown": ClusterShutdownOrderInput;
+  "POST /cluster/actions/start": ClusterStartOrderInput;
 }
 
 /**
@@ -1793,6 +1797,35 @@ export interface CloudView {
   warnings: string[];
 }
 
+/** Guests and jobs that still run after `deadline_s` are powered off. */
+export interface ClusterShutdownOrderInput {
+  deadline_s?: number;
+}
+
+/**
+ * `guests` would be shut down, and `jobs` powered off at the deadline; `cloud_vms` stay. `run`
+ * is the maintenance run that would be cancelled. The `concerns` would remain.
+ */
+export interface ClusterShutdownPlan {
+  guests: number;
+  jobs: number;
+  cloud_vms: number;
+  run: string | null;
+  concerns: string[];
+}
+
+/** VMs start once all nodes are connected, or after `wait_for_nodes_s` without them. */
+export interface ClusterStartOrderInput {
+  wait_for_nodes_s?: number;
+}
+
+/** `vms` wait for the start; `missing_nodes` are unreachable (at most 100). */
+export interface ClusterStartPlan {
+  is_shut_down: boolean;
+  vms: number;
+  missing_nodes: string[];
+}
+
 /**
  * `vms` counts the VMs of the caller's tenant; `leader` is null while the cluster has none.
  * `not_switched_off` are unreachable nodes whose VMs wait for an administrator.
@@ -1818,6 +1851,7 @@ export interface ClusterView {
   vms: number;
   restore: RestoreView | null;
   clock_doubt: ClockDoubtView | null;
+  shutdown: ShutdownView | null;
   backed_up_at: string | null;
   backup_interval_s: number | null;
   ovn: OvnService | null;
@@ -7671,6 +7705,26 @@ export interface ShareView {
 /** `deadline_s`: the VM is stopped if its guest has not shut down after this time. */
 export interface ShutdownOrderInput {
   deadline_s?: number;
+}
+
+/** DOWN: the machines can be switched off. INCOMPLETE: the same, but for the concerns. */
+export type ShutdownState = "down" | "incomplete" | "starting" | "stopping" | "unknown";
+
+/**
+ * From `cluster shutdown` until `cluster start`, no VM starts and HA is suspended. Only in the
+ * state `down` has the leader seen that all machines can be switched off; in `incomplete` it has
+ * done what it can, and `concerns` remain (at most 50; empty for callers who may not read VMs).
+ * `guests` still run on connected nodes, and are powered off in `left_s`. While `starting`, that
+ * is the rest of the wait for nodes, and `by` and `since` are of the start.
+ */
+export interface ShutdownView {
+  state: ShutdownState;
+  by: string;
+  since: string;
+  deadline_s: number;
+  left_s: number;
+  guests: number;
+  concerns: string[];
 }
 
 /** The `handle` of an SSO login and, in a browser, what the provider has put into the URL. */

@@ -19,6 +19,7 @@ from controlplane.features.alerts.commands.silences import ForgetSilences
 from controlplane.features.alerts.due import LeaderTimes, alerts_due
 from controlplane.features.alerts.watch import AlertWatch, FaultState
 from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.maintenance import is_shut_down
 from shared.records.alerts import Alert, Silence
 
 T = TypeVar("T")
@@ -57,6 +58,10 @@ class RecordAlerts:
             await self._term.applier.submit(ForgetAlerts(ids=gone))
         if any(stored.record.until <= now for stored in self._term.state.all_of(Silence)):
             await self._term.applier.submit(ForgetSilences(by=LEADER))
+        if is_shut_down(cluster):
+            # All faults count from the start, as those after a takeover do.
+            self._began, self._agents_connected_at = 0.0, now.timestamp()
+            return
         leader = LeaderTimes(self._began, self._online_since(now.timestamp()))
         for fired in _batches(alerts_due(cluster.cell, self._watch.faults(), alerts, leader, now)):
             await self._term.applier.submit(FireAlerts(alerts=fired, by=LEADER))

@@ -27,6 +27,7 @@ from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.backup_coverage import covers, is_bad, is_postdated, is_suspect, newest_good
 from shared.derived.backup_schedule import begins_after, last_due, window
+from shared.derived.maintenance import is_shut_down
 from shared.errors import LeadershipLost, NovacronError
 from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation, Vm
@@ -66,7 +67,7 @@ class BackUpByPlans:
         self._term = term
 
     async def reconcile(self) -> None:
-        if is_recovering(self._term.state.cluster()):
+        if is_recovering(cluster := self._term.state.cluster()) or is_shut_down(cluster):
             return
         now, due = self._term.clock.now(), list[_Due]()
         for stored in list(self._term.state.all_of(BackupPlan)):

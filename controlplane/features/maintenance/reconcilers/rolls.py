@@ -15,12 +15,13 @@ from controlplane.features.maintenance.commands import stages
 from controlplane.features.maintenance.commands.runs import LEADER, EndRun, SkipNode, marked_nodes
 from controlplane.features.maintenance.commands.terminals import ExpireLease
 from controlplane.features.maintenance.guests import Fate
-from controlplane.features.maintenance.reconcilers.facts import Fates, NodeFacts
+from controlplane.features.maintenance.reconcilers.facts import Ages, Fates, NodeFacts
 from controlplane.features.maintenance.steps import Act, next_step
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.drain import DRAINING
 from controlplane.store.port import Store
+from shared.derived.maintenance import is_shut_down
 from shared.errors import NotFound, StateConflict
 from shared.model import Node
 from shared.parts.cluster.maintenance import NodeMaintenance, UpdateStage
@@ -78,6 +79,8 @@ class AdvanceRuns:
                 await self._advance(run.id, node_id)
             await self._begin_next(run.id)
         self._facts.ages.forget_unused()
+        if is_shut_down(self._state.cluster()):
+            self._facts.ages = Ages()  # A node that is off with the cluster is not overdue.
 
     async def _submit(self, command: Command[object]) -> None:
         try:

@@ -17,6 +17,7 @@ from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author, Command, Transaction
+from shared.derived.maintenance import is_shut_down
 from shared.errors import Conflict, FieldErrors, NotFound, StateConflict
 from shared.model import Node, NodeState, Operation, OperationState
 from shared.records.alerts import Alert
@@ -181,6 +182,8 @@ def obstacle_of(records: RecordView, rule: EventRule, object_id: str, now: datet
     cluster, node = records.cluster(), records.find(Node, object_id)
     if cluster is None or is_recovering(cluster):
         return "the cluster is recovering from a restore"
+    if is_shut_down(cluster):
+        return "the cluster is shut down"
     if object_id in _recent(rule, now):
         return "the rule has already acted on it within the last hour"
     if node is None:

@@ -19,6 +19,7 @@ from controlplane.sagas.preflight import arrival_blockers
 from controlplane.scheduler.evacuation import Restart, plan_restarts, restart_order
 from controlplane.scheduler.moves import loss_blocker, move_request
 from shared.derived.live_changes import change_tie
+from shared.derived.maintenance import is_shut_down
 from shared.derived.unpinned_vms import tie_to_node
 from shared.derived.vm_properties import backup_tie, device_tie, migration_blocker
 from shared.errors import NovacronError
@@ -93,7 +94,8 @@ def _record_facts(
         is_new_leader=leads_s < AFTER_ELECTION_S or bool(context.unconnected()),
         is_hands_off=node.hands_off,
         is_paused=paused_until is not None and paused_until > now,
-        is_on_hold=bool(restore_hold(cluster) or (cluster and cluster.clock_doubt)),
+        is_on_hold=bool(restore_hold(cluster) or (cluster and cluster.clock_doubt))
+        or is_shut_down(cluster),
         has_means=is_armed(node) or (node.power is not None and node.power.can_fence),
         busy=next((other.name for other in busy if other is not None), ""),
         foreign=node.foreign_domains,

@@ -6,6 +6,7 @@ from datetime import datetime, timedelta
 
 from controlplane.commands.restored import is_recovering
 from shared.derived.backup_schedule import last_due, window
+from shared.derived.maintenance import is_shut_down
 from shared.journals.rebalancing import RebalanceOrder
 from shared.parts.cluster.rebalance_settings import RebalanceMode
 from shared.records.cluster import Cluster
@@ -18,6 +19,8 @@ def why_paused(cluster: Cluster | None, now: datetime) -> str:
     """Return why no move begins at present; empty if moves may begin."""
     if is_recovering(cluster):
         return "moves are paused until the cluster has recovered from its restore"
+    if is_shut_down(cluster):
+        return "the cluster is shut down"
     lost_at = None if cluster is None else cluster.node_lost_at
     # A loss far in the future is from a leader whose clock was wrong.
     if lost_at is None or abs(now - lost_at) >= PAUSE_AFTER_LOSS:

@@ -30,6 +30,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
 from controlplane.rules.standbys import node_search
 from controlplane.scheduler.standbys import share_rack
+from shared.derived.maintenance import is_shut_down
 from shared.derived.standby_rules import (
     disks_to_copy,
     lacks_nothing,
@@ -76,6 +77,9 @@ class PlaceStandbys:
     async def reconcile(self) -> None:
         state, now = self._term.state, self._term.clock.now()
         if is_recovering(state.cluster()):
+            return
+        if is_shut_down(state.cluster()):
+            self._since = now  # A node's outage counts from the start.
             return
         self._searched = {vm_id: until for vm_id, until in self._searched.items() if until > now}
         self._paced = {vm_id: until for vm_id, until in self._paced.items() if until > now}

@@ -18,6 +18,7 @@ from controlplane.services.context import Context, Principal, Scope
 from controlplane.services.operation_starts import check_capacity
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
+from shared.derived.maintenance import is_shut_down
 from shared.errors import (
     Conflict,
     LeadershipLost,
@@ -78,6 +79,9 @@ class MaintainGroups:
         self._refusals = {key: pause for key, pause in self._refusals.items() if now_s < pause[0]}
         cluster = state.cluster()
         if cluster is None or is_recovering(cluster) or not state.count(VmGroup):
+            return
+        if is_shut_down(cluster):
+            self._stopwatch = Stopwatch()
             return
         nodes = (stored.record for stored in state.nodes.values())
         unreachable = sum(node.state is NodeState.SILENT and not node.is_off for node in nodes)

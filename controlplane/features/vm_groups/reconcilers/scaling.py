@@ -14,6 +14,7 @@ from controlplane.features.vm_groups.commands.groups import Autoscale
 from controlplane.features.vm_groups.services.load import cpu_percents, ready_members
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.context import Context
+from shared.derived.maintenance import is_shut_down
 from shared.derived.uptime import started_at
 from shared.errors import NotFound, StateConflict
 from shared.model import Vm
@@ -36,7 +37,7 @@ class AutoscaleGroups:
         state, known = self._term.state, self._autoscalers
         groups = [stored.record for stored in state.all_of(VmGroup) if stored.record.scaling]
         self._autoscalers = {group.id: known.get(group.id) or Autoscaler() for group in groups}
-        if is_recovering(state.cluster()):
+        if is_recovering(state.cluster()) or is_shut_down(state.cluster()):
             return
         for start in range(0, len(groups), GROUPS_AT_ONCE):
             decided = await asyncio.gather(*map(self._decide, groups[start:][:GROUPS_AT_ONCE]))

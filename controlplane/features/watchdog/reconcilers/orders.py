@@ -22,6 +22,8 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.fence_facts import would_unblock_a_vm
 from controlplane.scheduler.standbys import RACK
 from novacron_watchdog.messages import Order, Partner, Status, name_of
+from shared.derived.maintenance import is_shut_down
+from shared.derived.watchdogs import SHUT_DOWN
 from shared.errors import NovacronError
 from shared.model import Node, NodeState
 from shared.parts.node_power import NodeWatchdog, WatchdogPartner, WatchdogReport, WatchdogState
@@ -129,6 +131,8 @@ class OrderDaemons:
         )
 
     def _reason_to_disarm(self, node: Node, watchdog: NodeWatchdog) -> rules.Standing | None:
+        if watchdog.enabled and is_shut_down(self._term.state.cluster()):
+            return WatchdogState.PAUSED, SHUT_DOWN
         protects = watchdog.enabled and would_unblock_a_vm(self._term.state, node)
         return rules.reason_to_disarm(node, watchdog, protects_a_vm=protects)
 

@@ -1,0 +1,404 @@
+"""Shutdowns of a whole cluster, after which all its machines lose their power."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable, Callable
+from typing import Any
+
+import pytest
+
+from agent.simulated.guest import SimulatedDomain
+from controlplane.features.maintenance import services
+from controlplane.features.maintenance.commands.runs import StartRun
+from controlplane.features.maintenance.schemas import ClusterShutdownOrder, ClusterStartOrder
+from controlplane.services.schemas.requests import NewVm
+from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.derived.states import VmAction
+from shared.model import BootSpec, DiskSpec, ObservedPower, OperationState, Power, Vm, VmSpec
+from shared.parts.cluster.maintenance import ClusterShutdown, ShutdownState, UpdateStage
+from shared.parts.spec_parts import HaSpec
+from shared.records.maintenance import MaintenanceRun, RunNode, RunOptions, RunState
+from tests.sim.bench import ADMIN, Bench
+from tests.sim.components.power import GivePower
+from tests.sim.components.process import adopt_by_context
+from tests.sim.disaster import Disaster
+from tests.sim.group_bench import GroupBench
+from tests.sim.virtual_loop import run_virtual
+from tests.sim.watchdog.harness import BY, WatchdogBench
+from tests.worlds.sim.node_loss import SHARED, confirm, until_silent
+
+LOCAL = (DiskSpec(name="root", size_gib=1),)
+OVER = (ShutdownState.DOWN, ShutdownState.INCOMPLETE)
+
+
+class Site:
+    """What an operator does to a cluster, and sees of it."""
+
+    def __init__(self, bench: Bench) -> None:
+        self.bench, self.cluster = bench, bench.cluster
+
+    async def create(self, name: str, disks: Any = LOCAL, **ha: Any) -> None:
+        boot = BootSpec(kernel="tiny-kernel")
+        spec = VmSpec(vcpus=1, memory_mib=256, boot=boot, disks=disks, ha=HaSpec(**ha))
+        operation = await create_vm(self.cluster.context(), ADMIN, NewVm(name=name, spec=spec))
+        assert (await self.bench.ended(operation)).state is OperationState.SUCCEEDED
+        await asyncio.sleep(1.5)  # A guest notices its power button once it has booted.
+
+    async def act(self, name: str, action: VmAction) -> None:
+        await self.bench.ended(await act_on_vm(self.cluster.context(), ADMIN, name, action))
+
+    def vm(self, name: str) -> Vm:
+        return next(vm for vm in self.bench.judge.replay.vms.values() if vm.name == name)
+
+    def guests(self) -> dict[str, SimulatedDomain]:
+        """Return the guests that really run, by name."""
+        vms = self.bench.judge.replay.vms
+        nodes = (node for node in self.cluster.nodes.values() if node.powered)
+        domains = (domain for node in nodes for domain in node.state.domains.values())
+        return {vms[d.vm_id].name: d for d in domains if d.vm_id in vms and d.is_active()}
+
+    def deafen(self, name: str) -> None:
+        guest = self.guests()[name]
+        guest._end_soon = lambda outcome: None
+
+    def shutdown(self) -> ClusterShutdown | None:
+        leading = self.cluster.leading()
+        return leading and leading.state.cluster().shutdown
+
+    async def begin_shutdown(self, deadline_s: int = 40) -> None:
+        order = ClusterShutdownOrder(deadline_s=deadline_s)
+        await services.shut_down_cluster(self.cluster.context(), ADMIN, order)
+
+    async def until_over(self) -> ClusterShutdown:
+        await self.bench.until(lambda: (seen := self.shutdown()) and seen.state in OVER)
+        return self.shutdown()
+
+    async def shut_down(self) -> None:
+        await self.begin_shutdown()
+        assert (await self.until_over()).state is ShutdownState.DOWN
+        assert not self.guests()
+
+    async def start(self, wait_for_nodes_s: int = 0) -> None:
+        order = ClusterStartOrder(wait_for_nodes_s=wait_for_nodes_s)
+        await services.start_cluster(self.cluster.context(), ADMIN, order)
+
+    async def until_running(self, *names: str) -> None:
+        await self.bench.until(lambda: sorted(self.guests()) == sorted(names))
+
+    async def cut_power(self, *, stays_off: str = "") -> None:
+        """Switch everything off for a while, and boot it."""
+        for node in self.cluster.nodes.values():
+            node.lose_power()
+        for replica in self.cluster.replicas.values():
+            replica.crash(power_loss=True)
+        self.cluster.etcd.crash(0)
+        await asyncio.sleep(20)
+        self.cluster.etcd.restart(0)
+        for replica in self.cluster.replicas.values():
+            replica.start()
+        for node in self.cluster.nodes.values():
+            if node.name != stays_off:
+                node.boot()
+        await self.bench.until(lambda: self.cluster.leading() is not None)
+
+
+def play(story: Callable[[Site], Awaitable[None]], kind: type[Bench] = Bench, **shape: Any) -> None:
+    async def main() -> None:
+        bench = kind(**shape)
+        try:
+            if not isinstance(bench, GroupBench):
+                await bench.cluster.start()
+                await bench.cluster.until_ready()
+            await story(Site(bench))
+        finally:
+            await bench.cluster.stop()
+
+    run_virtual(main(), adopt_by_context)
+
+
+def now_s() -> float:
+    return asyncio.get_running_loop().time()
+
+
+def test_guests_end_in_reverse_order_and_return_in_order_after_a_power_cut() -> None:
+    async def story(site: Site) -> None:
+        await site.create("db", priority=9, start_delay_s=10)
+        await site.create("app", priority=5, restart=False)
+        await site.create("web")
+        site.deafen("web")
+        began_s = now_s()
+
+        await site.begin_shutdown(40)
+
+        await asyncio.sleep(8)
+        assert sorted(site.guests()) == ["app", "db", "web"]
+        await site.until_running("db", "web")
+        await site.until_running("web")
+        assert now_s() - began_s < 22
+        assert site.shutdown().state is ShutdownState.STOPPING
+        assert (await site.until_over()).state is ShutdownState.DOWN
+        assert 40 <= now_s() - began_s < 44
+        assert not site.guests()
+        ends = {name: site.vm(name).status.power_seen for name in ("db", "app", "web")}
+        clean, forced = ObservedPower.SHUT_OFF, ObservedPower.STOPPED
+        assert ends == {"db": clean, "app": clean, "web": forced}
+
+        await site.cut_power()
+        await asyncio.sleep(20)
+        assert not site.guests()
+        await site.start()
+        await site.until_running("db")
+        await site.until_running("db", "app", "web")
+        await site.bench.settled()
+
+    play(story)
+
+
+def test_desired_power_changes_only_by_request() -> None:
+    async def story(site: Site) -> None:
+        for name in ("deaf", "paused", "unwanted", "stopped"):
+            await site.create(name)
+        await site.create("hasty", priority=9)
+        await site.act("paused", VmAction.PAUSE)
+        await site.act("stopped", VmAction.STOP)
+        site.deafen("deaf")
+
+        await site.begin_shutdown(20)
+        await site.until_running("deaf", "hasty")
+        site.guests()["hasty"].press_power_button("poweroff")
+        await site.act("unwanted", VmAction.STOP)
+        await site.until_over()
+
+        assert site.vm("paused").status.power_seen is ObservedPower.SHUT_OFF
+        await site.start()
+        await site.until_running("deaf", "paused", "hasty")
+        await site.bench.settled()
+        assert site.vm("paused").spec.power is Power.PAUSED
+
+    play(story)
+
+
+@pytest.mark.long
+def test_watchdogs_are_disarmed_through_the_boot() -> None:
+    async def story(site: Site) -> None:
+        bench = site.bench
+        await site.create("web-1", SHARED)
+        await bench.enable()
+        (home,) = bench.runners()
+        assert bench.watchdog(home).report.is_armed
+
+        await site.shut_down()
+        for node in site.cluster.nodes.values():
+            if node.name != home:
+                node.lose_power()
+        bench.watchdogs.isolate(home)
+        await asyncio.sleep(60)
+        site.cluster.network.heal_all()
+        await site.cut_power()
+        await asyncio.sleep(30)
+
+        assert not bench.watchdogs.resets
+        assert not any(bench.watchdog(name).report.may_arm for name in site.cluster.nodes)
+        await site.start()
+        await bench.until(lambda: bench.watchdog(home).report.is_armed)
+
+    play(story, WatchdogBench, nodes=3)
+
+
+@pytest.mark.long
+def test_start_neither_waits_for_a_booting_node_nor_fences_it() -> None:
+    async def story(site: Site) -> None:
+        bench = site.bench
+        await site.create("web", SHARED)
+        home = bench.places()["web"]
+        await site.cluster.context().execute(GivePower(bench.record(home).id))
+        await bench.until(lambda: bench.record(home).power.can_fence)
+        site.cluster.nodes[home].lose_power()
+        await site.begin_shutdown()
+
+        over = await site.until_over()
+        assert over.state is ShutdownState.INCOMPLETE
+        assert over.concerns == (
+            f"node {home}: it is unreachable, and 1 guest may still be running there",
+        )
+        await asyncio.sleep(150)
+        assert not bench.record(home).is_off
+        await site.start()
+        await asyncio.sleep(800)
+        assert not bench.record(home).is_off
+        assert not [event for event in bench.events if event.kind.startswith("alert.")]
+        await site.until_running("web")
+        assert "node.switching_off" in {event.kind for event in bench.events}
+
+    play(story, WatchdogBench, nodes=3)
+
+
+@pytest.mark.parametrize("wait_s", [0, pytest.param(120, marks=pytest.mark.long)])
+def test_shared_vm_leaves_a_missing_node_only_after_the_start(wait_s: int) -> None:
+    async def story(site: Site) -> None:
+        await site.create("web", SHARED)
+        home = site.bench.places()["web"]
+        await site.shut_down()
+        await site.cut_power(stays_off=home)
+        await until_silent(site.bench, site.cluster.nodes[home])
+        await asyncio.sleep(5)
+        assert site.bench.places()["web"] == home
+        assert site.shutdown().state is ShutdownState.DOWN
+
+        await site.start(wait_s)
+        await asyncio.sleep(10)
+        if wait_s:
+            site.cluster.nodes[home].boot()
+        await site.until_running("web")
+        assert (site.bench.places()["web"] == home) == bool(wait_s)
+
+    play(story)
+
+
+def test_node_that_is_confirmed_off_keeps_its_vms_until_the_start() -> None:
+    async def story(site: Site) -> None:
+        await site.create("web", SHARED)
+        home = site.cluster.nodes[site.bench.places()["web"]]
+        home.lose_power()
+        await site.begin_shutdown()
+        assert (await site.until_over()).state is ShutdownState.INCOMPLETE
+
+        await confirm(site.bench, home)
+        await asyncio.sleep(5)
+        assert site.shutdown().state is ShutdownState.DOWN
+        assert site.bench.places()["web"] == home.name
+        await site.start()
+        await site.until_running("web")
+
+    play(story)
+
+
+def test_start_in_the_middle_leaves_later_guests_running() -> None:
+    async def story(site: Site) -> None:
+        await site.create("db", priority=9)
+        await site.create("deaf")
+        await site.create("web")
+        site.deafen("deaf")
+        await site.begin_shutdown(20)
+        await site.until_running("db", "deaf")
+
+        await site.start()
+
+        await site.bench.until(lambda: site.vm("deaf").status.generation == 2)
+        await site.until_running("db", "deaf", "web")
+        assert site.vm("db").status.generation == 1
+
+    play(story)
+
+
+@pytest.mark.long
+def test_next_leader_keeps_the_deadline() -> None:
+    async def story(site: Site) -> None:
+        await site.create("db", priority=9)
+        await site.create("deaf")
+        site.deafen("deaf")
+        began_s = now_s()
+        await site.begin_shutdown(120)
+        await asyncio.sleep(30)
+
+        site.cluster.replicas[site.cluster.context().leadership().replica].crash()
+
+        await site.until_running("deaf")
+        assert 60 <= now_s() - began_s < 85
+        assert (await site.until_over()).state is ShutdownState.DOWN
+        assert now_s() - began_s < 125
+
+    play(story, replicas=2)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("delay_s", [0, 0.1, 0.3, 0.6, 1, 2, 4])
+def test_open_migration_and_start_leave_no_guest_running(delay_s: float) -> None:
+    async def story(site: Site) -> None:
+        await site.create("web-1")
+        await site.create("late")
+        await site.act("late", VmAction.STOP)
+        await site.bench.migrate()
+        await act_on_vm(site.cluster.context(), ADMIN, "late", VmAction.START)
+        await asyncio.sleep(delay_s)
+
+        await site.shut_down()
+
+        await site.cut_power()
+        await site.start()
+        await site.until_running("web-1", "late")
+        await site.bench.settled()
+
+    play(story)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("is_backed_up_before", [True, False])
+def test_restore_brings_the_guests_back(is_backed_up_before: bool) -> None:
+    async def story(site: Site) -> None:
+        disaster = Disaster(site.bench)
+        await site.create("db", priority=9)
+        await site.create("web")
+        backup = await disaster.back_up()
+        await site.begin_shutdown()
+        if not is_backed_up_before:
+            await site.until_running("db")
+            backup = await disaster.back_up()
+        await site.until_over()
+        await site.cut_power()
+
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await site.until_running("db", "web")
+
+        await site.shut_down()  # Automation is on hold for the review.
+        await site.start()
+        await site.until_running("db", "web")
+
+    play(story)
+
+
+@pytest.mark.long
+def test_run_is_cancelled_and_its_pinned_guest_returns() -> None:
+    async def story(site: Site) -> None:
+        await site.create("web")
+        context, home = site.cluster.context(), site.bench.places()["web"]
+        node_id = site.vm("web").status.node
+        nodes, options = (RunNode(node=node_id, name=home),), RunOptions(stop_local=True)
+        run_id = await context.execute(StartRun(nodes=nodes, options=options, terminal="", by=BY))
+        records = site.bench.judge.replay.nodes
+        await site.bench.until(
+            lambda: (mark := records[node_id].maintenance) and mark.stage is UpdateStage.UPDATING
+        )
+
+        await site.shut_down()
+        await site.cut_power(stays_off=home)
+        await asyncio.sleep(options.healthy_within_s + 60)
+        site.cluster.nodes[home].boot()
+        await site.start()
+
+        await site.until_running("web")
+        run = site.cluster.context().state.find(MaintenanceRun, run_id)
+        assert (run.state, run.is_active) == (RunState.CANCELLED, False)
+
+    play(story)
+
+
+@pytest.mark.long
+def test_vm_group_keeps_its_members() -> None:
+    async def story(site: Site) -> None:
+        bench = site.bench
+        await bench.begin_ready(2)
+        names = bench.names()
+        await site.shut_down()
+        await site.cut_power()
+        await asyncio.sleep(1200)
+
+        await site.start()
+
+        await site.until_running(*names)
+        await asyncio.sleep(60)
+        await bench.until_exactly(*names)
+
+    play(story, GroupBench)
