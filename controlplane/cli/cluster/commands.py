@@ -11,6 +11,7 @@ from controlplane.cli.cluster.certificate import certificate
 from controlplane.cli.cluster.rebalance import rebalance
 from controlplane.cli.cluster.restore import restore
 from controlplane.cli.cluster.restore_review import restore_review
+from controlplane.cli.cluster.roll.options import roll
 from controlplane.cli.cluster.selftest import selftest
 from controlplane.cli.cluster.settings import settings
 from controlplane.cli.cluster.shutdown import describe, shutdown, start
@@ -137,6 +138,7 @@ cluster.add_command(certificate)
 cluster.add_command(rebalance)
 cluster.add_command(restore)
 cluster.add_command(restore_review)
+cluster.add_command(roll)
 cluster.add_command(selftest)
 cluster.add_command(settings)
 cluster.add_command(shutdown)

@@ -14,6 +14,7 @@ _SYNONYMS = {
     "plan": "backup-plan",
     "provider": "identity-provider",
     "route": "alert-route",
+    "run": "maintenance-run",
     "sink": "event-sink",
     "source": "import-source",
     "target": "backup-target",

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
+from contextlib import suppress
 from datetime import datetime
 
 import click
@@ -11,8 +12,9 @@ import msgspec
 from controlplane.cli.cluster.events import events_command
 from controlplane.cli.cluster.top import top_command
 from controlplane.cli.core import output as out
-from controlplane.cli.core.client import decode, path_of
+from controlplane.cli.core.client import Response, decode, path_of
 from controlplane.cli.core.command_tree import example
+from controlplane.cli.core.errors import CliError, Unreachable
 from controlplane.cli.core.invocation import (
     Invocation,
     for_each,
@@ -116,11 +118,17 @@ def cordon(
 @example("End the maintenance", "n1")
 @node.command()
 @click.argument("nodes", metavar="NODE...", nargs=-1, required=True)
+@click.option("--no-wait", is_flag=True, help="Do not wait for the health check after an update.")
 @output_option
 @pass_invocation
-def uncordon(invocation: Invocation, nodes: tuple[str, ...], form: str | None) -> None:
-    """Uncordon nodes: allow new VMs on them again."""
-    _mark(invocation, nodes, "uncordon", {}, form)
+def uncordon(
+    invocation: Invocation, nodes: tuple[str, ...], no_wait: bool, form: str | None
+) -> None:
+    """Uncordon nodes: allow new VMs on them again.
+
+    In a rolling update, this says that a node is updated. It is uncordoned once it is healthy.
+    """
+    _mark(invocation, nodes, "uncordon", {}, form, waits=not no_wait)
 
 
 node.add_command(taint)
@@ -144,6 +152,8 @@ def _mark(
     action: str,
     body: dict[str, object],
     form: str | None,
+    *,
+    waits: bool = False,
 ) -> None:
     output = invocation.output(form)
 
@@ -151,13 +161,37 @@ def _mark(
         answer = invocation.client.post(path_of("nodes", name, "actions", action), body)
         if "hands_off" in body and (seen := answer.decode(NodeView)).watchdog is not None:
             await_disarmed(invocation, (seen.name,))
+        if waits and answer.decode(NodeView).maintenance is not None:
+            answer = _await_return(invocation, answer)
         if output.form is Format.JSON:
             output.json(answer.body)
         else:
-            changed = answer.decode(NodeView).name or name
-            output.line(changed if output.form is Format.NAME else f"{changed} {action}ed")
+            seen = answer.decode(NodeView)
+            changed, result = seen.name or name, f"{action}ed"
+            if action == "uncordon" and seen.maintenance is not None:
+                result = "is uncordoned once it is healthy"
+            elif action == "uncordon" and seen.cordoned:
+                result = out.printable(f"has returned, and stays {_cordon(seen)}")
+            output.line(changed if output.form is Format.NAME else f"{changed} {result}")
 
     for_each(nodes, mark)
+
+
+def _await_return(invocation: Invocation, answer: Response) -> Response:
+    """Wait for the health check of a node in a rolling update. Raises CliError if it fails."""
+    told = ""
+    while (mark := (seen := answer.decode(NodeView)).maintenance) is not None:
+        if mark.stage == "failed":
+            accept = f"novacron node uncordon {seen.name} again, to accept it as it is"
+            hint = f"repair it, then novacron cluster roll --resume {mark.run}; or {accept}"
+            raise CliError(f"{seen.name} stays cordoned: {mark.detail}", hint)
+        text = f"{seen.name}: waiting until it is healthy"
+        if told != (told := f"{text} ({mark.detail})" if mark.detail else text):
+            invocation.terminal.tell(out.printable(told))
+        invocation.terminal.sleep(1)
+        with suppress(Unreachable):
+            answer = invocation.client.get(path_of("nodes", seen.id))
+    return answer
 
 
 def _node_table(nodes: Sequence[NodeView], now: datetime) -> Table:
@@ -206,6 +240,8 @@ def _short_node(item: msgspec.Raw) -> NodeView:
         taints=row.taints,
         address=row.address,
         faults=row.faults,
+        needs_reboot=row.needs_reboot,
+        maintenance=row.maintenance,
         inventory=None
         if size is None
         else Inventory(
@@ -245,7 +281,14 @@ def _fault(kind: str) -> str:
 
 def _state(each: NodeView) -> str:
     faults = [_fault(fault.kind) for fault in each.faults] if each.state == "ready" else []
-    return ", ".join((_power(each), *faults, *(("cordoned",) if each.cordoned else ())))
+    if (mark := each.maintenance) is not None and mark.is_evacuated and mark.stage != "failed":
+        return "updating" if mark.stage == "updating" else f"updating ({mark.stage})"
+    flags = {
+        "cordoned": each.cordoned,
+        f"update {mark and mark.stage}": mark is not None,
+        "needs reboot": each.needs_reboot,
+    }
+    return ", ".join((_power(each), *faults, *(flag for flag, is_set in flags.items() if is_set)))
 
 
 def _power(each: NodeView) -> str:
@@ -271,6 +314,7 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         ),
         ("Cordoned", _cordon(seen)),
         *([("Cordoned by", seen.cordoned_by)] if seen.cordoned_by else []),
+        *_update_fields(seen),
         ("Taints", shown(seen.taints)),
         *([("Failing parts", ", ".join(seen.failing_parts))] if seen.failing_parts else []),
         *_fencing_fields(seen),
@@ -298,6 +342,15 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         *_machines(seen),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
     ]
+
+
+def _update_fields(seen: NodeView) -> list[tuple[str, str]]:
+    fields = [("Needs reboot", "yes")] if seen.needs_reboot else []
+    if (mark := seen.maintenance) is not None:
+        stage = f"{mark.stage} since {out.stamp(mark.since)}"
+        lines = (stage, mark.detail, f"see novacron cluster roll --show {mark.run}")
+        fields.append(("Update", "\n".join(filter(None, lines))))
+    return fields
 
 
 def _machines(seen: NodeView) -> list[tuple[str, str]]:

@@ -1,0 +1,1 @@
+"""Implements `novacron cluster roll`: rolling updates, and the terminal that runs their commands."""
