@@ -13,6 +13,7 @@ ROUTES: tuple[Route, ...] = (
         "/maintenance-runs",
         services.start_run,
         "Start a rolling update: each node is evacuated, updated, checked and uncordoned",
+        plan=services.preview_run,
         status=201,
         secrets=_SECRETS,
     ),

@@ -154,3 +154,43 @@ class ClusterStartPlan(Struct, frozen=True, kw_only=True):
     is_shut_down: bool
     vms: int
     missing_nodes: tuple[str, ...]
+
+
+class RunVmView(Struct, frozen=True, kw_only=True):
+    """A VM of a plan. One that migrates has a ``destination``, by name; ``why`` another stays."""
+
+    id: str
+    name: str
+    tenant: str
+    destination: str = ""
+    copy_gib: float = 0.0
+    why: str = ""
+
+
+class NodeTurnView(Struct, frozen=True, kw_only=True):
+    """One node of a plan. ``migrations`` and ``copy_gib`` also count moves that are not listed.
+
+    ``stops`` are shut down meanwhile, and ``jobs`` are awaited. The replication of ``paused`` VMs
+    pauses. ``routers`` have no other gateway, so their traffic is interrupted.
+    """
+
+    node: str
+    name: str
+    migrations: int
+    copy_gib: float
+    moves: tuple[RunVmView, ...]
+    stops: tuple[RunVmView, ...]
+    jobs: tuple[RunVmView, ...]
+    paused: tuple[RunVmView, ...]
+    routers: tuple[str, ...]
+
+
+class MaintenancePlanView(Struct, frozen=True, kw_only=True):
+    """What a run would do now; ``nodes`` are in their order."""
+
+    nodes: tuple[NodeTurnView, ...]
+    skipped: tuple[RunNode, ...]
+    migrations: int
+    copy_gib: float
+    revision: str
+    notes: tuple[str, ...] = ()

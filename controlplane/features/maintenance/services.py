@@ -4,38 +4,52 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from datetime import datetime
+from typing import Any
 
 from msgspec.structs import asdict
 
+from controlplane.commands.record_view import RecordView
 from controlplane.commands.transaction import Command
 from controlplane.commands.upgrade import REVIEW_LEVEL, not_upgraded, require_level
+from controlplane.features.maintenance import health
 from controlplane.features.maintenance.commands.runs import (
     CancelRun,
     DeleteRun,
     ResumeRun,
     StartRun,
     is_in_doubt,
+    reason_against_run,
 )
 from controlplane.features.maintenance.commands.shutdown import ShutDownCluster, StartCluster
 from controlplane.features.maintenance.commands.terminals import RenewLease, Report, ReportStep
+from controlplane.features.maintenance.plan import NodePlan, RunPlan, inputs_of, plan_run
 from controlplane.features.maintenance.schemas import (
     ClusterShutdownOrder,
     ClusterShutdownPlan,
     ClusterStartOrder,
     ClusterStartPlan,
     LeaseRenewal,
+    MaintenancePlanView,
     MaintenanceRunList,
     MaintenanceRunView,
     NewMaintenanceRun,
+    NodeTurnView,
     RunNodeView,
     RunResumption,
+    RunVmView,
     StepReport,
 )
 from controlplane.features.maintenance.shutdown_order import concerns, has_guest
+from controlplane.fencing.rules import MachineFacts
+from controlplane.rules.masks import PlacementRules
+from controlplane.sagas.fence_facts import member_place, replica_place
 from controlplane.services.cluster.cluster import NAMES_SHOWN_MAX, show_cluster
 from controlplane.services.context import Context, Permission, Principal, write_permission
+from controlplane.services.dry_run import dry_run
 from controlplane.services.node.selectors import selected_ids
+from controlplane.services.placement.placement import snapshot_now
 from controlplane.services.resources.named_resources import ResourceKind, find_item, item_after
+from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import find_node, needs
@@ -43,8 +57,8 @@ from controlplane.state.cluster_state import ClusterState, Versioned
 from shared.derived.maintenance import is_shut_down
 from shared.derived.start_order import is_meant_to_start
 from shared.derived.vm_properties import is_held_for_maintenance, is_job
-from shared.errors import FieldError, ValidationFailed
-from shared.model import Node, NodeState
+from shared.errors import FieldError, FieldErrors, StateConflict, ValidationFailed
+from shared.model import Node, NodeState, Vm
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.records.maintenance import (
     RUN_NODES_MAX,
@@ -59,15 +73,102 @@ from shared.text.machine_addresses import without_port
 WRITE = write_permission(MaintenanceRun)
 
 
+class RunRefused(FieldErrors):
+    code, http_status = StateConflict.code, StateConflict.http_status
+
+
 @needs(WRITE)
 async def start_run(
     context: Context, principal: Principal, new: NewMaintenanceRun
 ) -> MaintenanceRunView:
     """Raises Forbidden, ValidationFailed, StateConflict with all reasons, UpgradeUnfinished."""
-    chosen, options = _order(context, new)
-    nodes = tuple(RunNode(node=node.id, name=node.name) for node in chosen)
-    start = StartRun(nodes=nodes, options=options, terminal=new.terminal or "", by=principal.author)
+    start, _ = await _planned(context, principal, new)
     return await _after(context, start)
+
+
+@needs(WRITE)
+async def preview_run(
+    context: Context, principal: Principal, new: NewMaintenanceRun
+) -> MaintenancePlanView:
+    """Return what a run would do now. Raises as ``start_run``."""
+    revision = cluster_revision(context.state)
+    start, plan = await _planned(context, principal, new)
+    await dry_run(context, start)
+    return MaintenancePlanView(
+        nodes=tuple(map(_turn_view, plan.nodes)),
+        skipped=start.nodes[len(plan.nodes) :],
+        migrations=sum(turn.migrations for turn in plan.nodes),
+        copy_gib=sum(turn.copy_gib for turn in plan.nodes),
+        revision=revision,
+    )
+
+
+def _turn_view(turn: NodePlan) -> NodeTurnView:
+    def shown(vm: Vm, **more: Any) -> RunVmView:
+        return view_from(RunVmView, vm, **more)
+
+    return view_from(
+        NodeTurnView,
+        turn,
+        node=turn.node.id,
+        name=turn.node.name,
+        moves=tuple(
+            shown(move.vm, destination=move.destination.name, copy_gib=move.copy_gib)
+            for move in turn.moves
+        ),
+        stops=tuple(shown(stay.vm, why=stay.why) for stay in turn.stops),
+        jobs=tuple(shown(stay.vm, why=stay.why) for stay in turn.jobs),
+        paused=tuple(map(shown, turn.paused)),
+        routers=tuple(turn.routers),
+    )
+
+
+async def _planned(
+    context: Context, principal: Principal, new: NewMaintenanceRun
+) -> tuple[StartRun, RunPlan]:
+    members = await context.store.members()
+    snapshot = await snapshot_now(context)
+    state, (chosen, options) = context.state, _order(context, new)
+    places = tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint)
+    replicas = tuple(map(replica_place, context.replicas()))
+    machines = {
+        node.id: MachineFacts(
+            node=node.name,
+            address=node.address,
+            boot_id=node.boot_id,
+            leader_boot_id="",
+            replicas=replicas,
+            members=places,
+        )
+        for node in chosen
+    }
+    hosts = {n: m for n, m in machines.items() if health.hosts_control_plane(m)}
+    leading = context.leadership().replica
+    leader = next((n for n, m in hosts.items() if leading in health.replicas_on(m)), "")
+    skip = {n: health.control_plane_need(m) for n, m in hosts.items() if health.is_indispensable(m)}
+    given = (inputs_of(state), snapshot, PlacementRules(state).applied, machines, options)
+    plan = await context.offload(lambda: plan_run(*given, hosts=hosts, leader=leader, skip=skip))
+    if reasons := tuple(_refusals(state, plan)):
+        raise RunRefused("the rolling update cannot start", reasons)
+    nodes = [RunNode(node=turn.node.id, name=turn.node.name) for turn in plan.nodes]
+    nodes += (
+        RunNode(node=node.id, name=node.name, outcome=NodeOutcome.SKIPPED, detail=why)
+        for node, why in plan.skipped
+    )
+    terminal, by = new.terminal or "", principal.author
+    return StartRun(nodes=tuple(nodes), options=options, terminal=terminal, by=by), plan
+
+
+def _refusals(state: ClusterState, plan: RunPlan) -> Iterator[FieldError]:
+    if why := reason_against_run(RecordView(state)):
+        yield FieldError("", "not_now", why)
+    for refusal in plan.refusals:
+        why = f"{refusal.name}: {refusal.why}"
+        yield FieldError(f"/nodes/{refusal.node.name}", refusal.code, why)
+    if more := plan.refusal_count - len(plan.refusals):
+        yield FieldError("", "more", f"{more} more guests cannot leave their nodes")
+    if not plan.nodes:
+        yield from (FieldError(f"/nodes/{node.name}", "skipped", why) for node, why in plan.skipped)
 
 
 def _order(context: Context, new: NewMaintenanceRun) -> tuple[list[Node], RunOptions]:

@@ -1,1 +1,1 @@
-"""Implements `novacron cluster roll`: rolling updates, and the terminal that runs their commands."""
+"""Implements `novacron cluster roll`, and the terminal that runs a rolling update's commands."""

@@ -16,11 +16,18 @@ from controlplane.cli.cluster.roll import saved
 from controlplane.cli.cluster.roll.saved import ShellCommand
 from controlplane.cli.cluster.roll.supervisor import boottime_s
 from controlplane.cli.cluster.roll.terminal import RunTerminal
-from controlplane.cli.cluster.roll.views import RUNS, run_fields, run_table, updated_of
+from controlplane.cli.cluster.roll.views import (
+    RUNS,
+    progress_of,
+    run_fields,
+    run_table,
+    show_plan,
+    updated_of,
+)
 from controlplane.cli.core.changes import given, naming_fields
 from controlplane.cli.core.client import Query, Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN
-from controlplane.cli.core.errors import CliError
+from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import DateOption, Invocation, confirm
 from controlplane.cli.core.listing import show_list, show_one
 from controlplane.cli.core.output import Format, Output, printable
@@ -39,6 +46,7 @@ _FIELDS = (
     *("nodes", "all", "needs_reboot", "at_once", "stop_pinned", "stop_local"),
     *("auto_converge", "max_downtime_ms"),
 )
+_QUESTION = "Repeat the command, or accept the update as complete? (repeat, accept, quit)"
 _PLACES = {"nodes": "NODE", "labels": "--label"}
 _PLACES |= {"healthy_within_s": "--healthy-within", "deadline_s": "--deadline"}
 
@@ -64,9 +72,7 @@ def carry_out(invocation: Invocation, output: Output, options: Options) -> None:
 def _mode_of(options: Options) -> str:
     """Raises UsageError with every fault."""
     mode = next((name for name in _MODES if name in options), "")
-    others = (
-        options.keys() - {mode} - _MODES[mode] if mode else options.keys() & {"repeat", "accept"}
-    )
+    others = options.keys() - {mode, *_MODES[mode]} if mode else {*options} & {"repeat", "accept"}
     why = f"cannot be combined with --{mode}" if mode else "requires --resume"
     faults = [f"{_option(name)} {why}" for name in sorted(others)]
     faults += [
@@ -127,10 +133,12 @@ def _start(invocation: Invocation, output: Output, options: Options) -> None:
         deadline_s=options.get("deadline"),
     )
     if "dry_run" in options:
-        output.json(_post(invocation, path_of(RUNS), body, DRY_RUN).body)
+        show_plan(output, _post(invocation, path_of(RUNS), body, DRY_RUN))
         return
     if "yes" not in options:
-        _post(invocation, path_of(RUNS), body, DRY_RUN)
+        plan = _post(invocation, path_of(RUNS), body, DRY_RUN)
+        with invocation.terminal.printing_to_stderr():
+            show_plan(Output(invocation.terminal, Format.TABLE), plan, lists_moves=False)
         confirm(invocation, "Evacuate and update these nodes?", yes=False)
     _attach(invocation, output, path_of(RUNS), body, commands, waits="no_wait" not in options)
 
@@ -183,21 +191,22 @@ def _settle_doubts(
     for node in nodes:
         what = "has failed" if node.command == "failed" else "was started, and may still be running"
         invocation.terminal.tell(f"The command {what} on {node.name}. Check the node first.")
-        question = (
-            "Repeat the command, accept the update as complete, or quit? (repeat/accept/quit)"
-        )
-        while (choice := invocation.terminal.ask(question).strip().lower()) not in (
-            "repeat",
-            "accept",
-        ):
+        choice = ""
+        while choice not in ("repeat", "accept"):
+            choice = invocation.terminal.ask(_QUESTION).strip().lower()
             if choice == "quit":
                 raise click.Abort
         body[choice].append(node.node)
 
 
 def _post(invocation: Invocation, path: str, body: Options, query: Query = ()) -> Response:
-    with naming_fields(body, **_PLACES):
-        return invocation.client.post(path, body, query)
+    try:
+        with naming_fields(body, **_PLACES):
+            return invocation.client.post(path, body, query)
+    except ApiProblem as error:
+        if error.problem.code == "state_conflict":  # Its reasons are about nodes, not options.
+            error.places = {"": "cluster"}
+        raise
 
 
 def _attach(
@@ -221,19 +230,13 @@ def _attach(
             saved.save(saved.saved_path(invocation.environ, run.id), commands)
     except OSError as error:
         invocation.terminal.tell(f"warning: --resume will need the commands again: {error}")
-    until = (
-        f"; no node begins after {run.options.until.astimezone():%F %R}"
-        if run.options.until
-        else ""
-    )
-    invocation.terminal.tell(f"{run.name} is running{until}")
+    until = run.options.until and f"; no node begins after {run.options.until.astimezone():%F %R}"
+    invocation.terminal.tell(f"{run.name} is running{until or ''}")
     run = RunTerminal(invocation, run, body.get("terminal", ""), commands, leased_s).follow()
     _forget(invocation, run)
     summary = f"{run.name} {run.state}: {updated_of(run)} nodes updated"
     if run.state == "succeeded":
-        left = [
-            f"  {n.name}: {n.outcome} ({n.detail})" for n in run.nodes if n.outcome != "updated"
-        ]
+        left = [f"  {n.name}: {progress_of(run, n)}" for n in run.nodes if n.outcome != "updated"]
         summary = "\n".join(map(printable, filter(None, (summary, *left, run.advice))))
     _print(output, run, summary, msgspec.json.encode(run))
     if run.state != "succeeded":

@@ -6,8 +6,10 @@ from collections.abc import Sequence
 from datetime import datetime
 
 from controlplane.cli.core import output as out
-from controlplane.cli.core.output import Table
-from sdk.views.maintenance import MaintenanceRunView, RunNodeView
+from controlplane.cli.core.client import Response
+from controlplane.cli.core.output import Format, Output, Table, printable
+from sdk.views.maintenance import MaintenancePlanView, MaintenanceRunView, RunNodeView
+from shared.text.units import GIB
 
 RUNS = "maintenance-runs"
 
@@ -47,3 +49,42 @@ def run_fields(run: MaintenanceRunView) -> list[tuple[str, str]]:
         ("Next", run.advice),
     ]
     return [(label, value) for label, value in fields if value]
+
+
+def show_plan(output: Output, answer: Response, *, lists_moves: bool = True) -> None:
+    plan = answer.decode(MaintenancePlanView)
+    if output.form is Format.JSON:
+        output.json(answer.body)
+        return
+    if output.form is Format.NAME:
+        output.names([turn.name for turn in plan.nodes])
+        return
+    moves = tuple(
+        (vm.name, turn.name, vm.destination, _size(vm.copy_gib))
+        for turn in plan.nodes
+        for vm in turn.moves
+    )
+    if moves and lists_moves:
+        output.table(Table(("VM", "FROM", "TO", "TO COPY"), moves))
+        output.line("")
+    turns = tuple(
+        (str(number), turn.name, str(turn.migrations), _size(turn.copy_gib))
+        for number, turn in enumerate(plan.nodes, 1)
+    )
+    output.table(Table(("ORDER", "NODE", "MIGRATIONS", "TO COPY"), turns))
+    lines = [""]
+    for turn in plan.nodes:
+        notes = [f"{vm.name} is shut down meanwhile: {vm.why}" for vm in turn.stops]
+        notes += [f"the end of {vm.name} is awaited: {vm.why}" for vm in turn.jobs]
+        notes += [f"router {name} has no other gateway, and is down" for name in turn.routers]
+        if turn.paused:
+            notes.append(f"replication pauses for {', '.join(vm.name for vm in turn.paused)}")
+        lines += [f"{turn.name}: {note}" for note in notes]
+    lines += [f"{node.name} is skipped: {node.detail}" for node in plan.skipped]
+    count = f"{plan.migrations} migration{'s' * (plan.migrations != 1)}"
+    for line in (*lines, *plan.notes, f"{count}, {_size(plan.copy_gib)} to copy."):
+        output.line(printable(line))
+
+
+def _size(gib: float) -> str:
+    return out.size(round(gib * GIB))
