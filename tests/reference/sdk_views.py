@@ -18,7 +18,11 @@ from controlplane.features.clouds.schemas import CloudPlan
 from controlplane.features.exports.schemas import CapturePlan, ExportPlan
 from controlplane.features.federation.services.global_vms import CellPlanView
 from controlplane.features.federation.services.joining import JoinPlan
-from controlplane.features.maintenance.schemas import ClusterShutdownPlan, ClusterStartPlan
+from controlplane.features.maintenance.schemas import (
+    ClusterShutdownPlan,
+    ClusterStartPlan,
+    MaintenancePlanView,
+)
 from controlplane.features.peers.services.migrations import PeerMigrationPlan
 from controlplane.features.rebalance.schemas import RebalancePlanView, RebalanceView
 from controlplane.features.recovery.services.failovers import RecoveryOutlook
