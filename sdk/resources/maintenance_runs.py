@@ -12,8 +12,7 @@ from typing import Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from ..calls import Resource, WriteOptions, segment
-from ..views.maintenance import MaintenanceRunView
-from ..views.plan import PlanView
+from ..views.maintenance import MaintenancePlanView, MaintenanceRunView
 
 
 class MaintenanceRunsResource(Resource):
@@ -131,7 +130,7 @@ class MaintenanceRunsResource(Resource):
         auto_converge: bool | UnsetType = UNSET,
         max_downtime_ms: int | UnsetType | None = UNSET,
         replaces: str | None = None,
-    ) -> PlanView:
+    ) -> MaintenancePlanView:
         """Return what ``create`` would do, and change nothing.
 
         Updates the ``nodes`` and those with all ``labels``, or ``all``; with ``needs_reboot``
@@ -168,7 +167,7 @@ class MaintenanceRunsResource(Resource):
                 "auto_converge": auto_converge,
                 "max_downtime_ms": max_downtime_ms,
             },
-        ).decode(PlanView)
+        ).decode(MaintenancePlanView)
 
     def cancel(self, maintenance_run: str, **options: Unpack[WriteOptions]) -> MaintenanceRunView:
         """End a rolling update; a node whose update has begun returns only when it is healthy.

@@ -53,3 +53,42 @@ class MaintenanceRunView(Struct, frozen=True):
     options: RunOptions = RunOptions()
     nodes: tuple[RunNodeView, ...] = ()
     advice: str = ""
+
+
+class RunVmView(Struct, frozen=True):
+    id: str = ""
+    name: str = ""
+    tenant: str = ""
+    destination: str = ""
+    copy_gib: float | None = None
+    why: str = ""
+
+
+class NodeTurnView(Struct, frozen=True):
+    node: str = ""
+    name: str = ""
+    migrations: int = 0
+    copy_gib: float | None = None
+    moves: tuple[RunVmView, ...] = ()
+    stops: tuple[RunVmView, ...] = ()
+    jobs: tuple[RunVmView, ...] = ()
+    paused: tuple[RunVmView, ...] = ()
+    routers: tuple[str, ...] = ()
+
+
+class RunNode(Struct, frozen=True):
+    node: str = ""
+    name: str = ""
+    outcome: str = ""
+    detail: str = ""
+    began_at: datetime | None = None
+    ended_at: datetime | None = None
+
+
+class MaintenancePlanView(Struct, frozen=True):
+    nodes: tuple[NodeTurnView, ...] = ()
+    skipped: tuple[RunNode, ...] = ()
+    migrations: int = 0
+    copy_gib: float | None = None
+    revision: str = ""
+    notes: tuple[str, ...] = ()

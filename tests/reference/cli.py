@@ -142,6 +142,7 @@ A variable overrides the login in `~/.config/novacron/config.toml`.
 | `NOVACRON_TENANT` | The tenant to work in, as `--tenant` does. |
 | `NOVACRON_CELL` | The cell to work in, as `--cell` does. |
 | `NOVACRON_OUTPUT` | `table`, `json` or `name`, if `--output` is omitted. |
+| `NOVACRON_NODE`, `NOVACRON_NODE_ADDRESS` | Set for the commands of `cluster roll`. |
 | `NOVACRON_TIMEOUT_FACTOR` | Longer timeouts on [slow machines](configuration.md#slow-machines). |
 """
 

@@ -298,7 +298,7 @@ export interface Answers {
   "DELETE /recovery-plans/{}": RecoveryPlanView;
   "PATCH /recovery-plans/{}": RecoveryPlanView;
   "GET /maintenance-runs": MaintenanceRunList;
-  "POST /maintenance-runs": MaintenanceRunView;
+  "POST /maintenance-runs": MaintenanceRunView | MaintenancePlanView;
   "GET /maintenance-runs/{}": MaintenanceRunView;
   "DELETE /maintenance-runs/{}": MaintenanceRunView;
   "GET /alerts": AlertList;
@@ -4188,6 +4188,16 @@ export interface MachineSize {
   memory_mib: number;
 }
 
+/** What a run would do now; `nodes` are in their order. */
+export interface MaintenancePlanView {
+  nodes: NodeTurnView[];
+  skipped: RunNode[];
+  migrations: number;
+  copy_gib: number;
+  revision: string;
+  notes: string[];
+}
+
 export interface MaintenanceRunList {
   items: MaintenanceRunView[];
   next_cursor: string | null;
@@ -5631,6 +5641,23 @@ export interface NodeStates {
   silent: number;
   off: number;
   cordoned: number;
+}
+
+/**
+ * One node of a plan. `migrations` and `copy_gib` also count moves that are not listed. `stops`
+ * are shut down meanwhile, and `jobs` are awaited. The replication of `paused` VMs pauses.
+ * `routers` have no other gateway, so their traffic is interrupted.
+ */
+export interface NodeTurnView {
+  node: string;
+  name: string;
+  migrations: number;
+  copy_gib: number;
+  moves: RunVmView[];
+  stops: RunVmView[];
+  jobs: RunVmView[];
+  paused: RunVmView[];
+  routers: string[];
 }
 
 /**
@@ -7209,6 +7236,15 @@ export type RuleOutcome = "acted" | "skipped" | "unknown" | "would_act";
 /** LOGGING: it only logs what it would do. DISABLED: it has passed its limit. */
 export type RuleState = "disabled" | "enabled" | "logging" | "unknown";
 
+export interface RunNode {
+  node: string;
+  name: string;
+  outcome: NodeOutcome;
+  detail: string;
+  began_at: string | null;
+  ended_at: string | null;
+}
+
 /**
  * A node of a run. It has a `stage` while its `outcome` is `active`. `detail` says what it waits
  * for, or what has failed. `drain` is the operation that evacuates it. `is_checked`: the check
@@ -7262,6 +7298,16 @@ export interface RunResumptionInput {
 
 /** Only in a RUNNING run do nodes begin. One that is STOPPED can be resumed. */
 export type RunState = "cancelled" | "running" | "stopped" | "succeeded" | "unknown";
+
+/** A VM of a plan. One that migrates has a `destination`, by name; `why` another stays. */
+export interface RunVmView {
+  id: string;
+  name: string;
+  tenant: string;
+  destination: string;
+  copy_gib: number;
+  why: string;
+}
 
 /**
  * A volume was the disk `disk` of a VM until that started from a standby. `waits`: its node has
