@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from agent.simulated.fabric import SimulatedFabric
 from controlplane.features.maintenance.schemas import MaintenanceRunView
 from shared.model import VmPhase
+from shared.parts.cluster.maintenance import UpdateStage
 from tests.integration import simulated_agent
 from tests.integration.replica_api import until
 from tests.integration.simulated_agent import WitnessNode
@@ -24,9 +25,8 @@ from tests.integration.world import SHORT_LEASE, World, new_world
 from tests.source_tree import ROOT
 
 # It notes its start, and ends when the test creates the file "go".
-UPDATE = (
-    'echo "$NOVACRON_NODE $NOVACRON_NODE_ADDRESS $$" >> starts; until rm go 2>&-; do sleep .1; done'
-)
+UPDATE = """echo "$NOVACRON_NODE $NOVACRON_NODE_ADDRESS $$" >> starts
+until rm go 2>/dev/null; do sleep .1; done"""
 
 
 class Site:
@@ -72,7 +72,6 @@ class Site:
 
     async def said(self, process: asyncio.subprocess.Process, status: int = 0) -> str:
         text = (await asyncio.wait_for(process.communicate(), 120))[0].decode()
-        print(text)
         assert process.returncode == status, text
         return text
 
@@ -148,7 +147,7 @@ async def test_killed_terminal_ends_its_command_and_a_resume_asks(site: Site) ->
     os.killpg(roll.pid, signal.SIGKILL)
 
     async def is_gone() -> bool:
-        return not Path("/proc", pid).exists()
+        return not await asyncio.to_thread(Path("/proc", pid).exists)
 
     await until(is_gone, "the end of the command")
     resume = ("cluster", "roll", "--resume", "roll-1", "--yes")
@@ -168,9 +167,7 @@ async def test_person_updates_a_node_and_uncordon_waits_for_its_health(site: Sit
     assert await site.does("cluster", "roll", "n1", "--yes", "--no-wait") == "roll-1\n"
 
     async def is_released() -> bool:
-        return (
-            stage := (await site.run()).nodes[0].stage
-        ) is not None and stage.value == "updating"
+        return (await site.run()).nodes[0].stage is UpdateStage.UPDATING
 
     await until(is_released, "an evacuated node")
     assert "novacron node uncordon n1" in await site.does("cluster", "roll", "--show", "roll-1")

@@ -9,6 +9,7 @@ from msgspec import Meta, Struct
 
 from controlplane.features.maintenance.commands.terminals import Report
 from shared.parts.cluster.maintenance import CommandState, UpdateStage
+from shared.parts.spec_parts import DowntimeMs
 from shared.records.maintenance import RUN_NODES_MAX, RunNode, RunOptions, RunState
 from shared.text.names import Labels, Reference
 
@@ -44,7 +45,7 @@ class NewMaintenanceRun(Struct, frozen=True, kw_only=True):
     stop_local: bool = False
     deadline_s: Annotated[int, Meta(ge=1, le=86400)] = 300
     auto_converge: bool = False
-    max_downtime_ms: Annotated[int, Meta(ge=50, le=10_000)] | None = None
+    max_downtime_ms: DowntimeMs | None = None
 
 
 class RunResumption(Struct, frozen=True, kw_only=True):

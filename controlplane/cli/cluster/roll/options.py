@@ -16,6 +16,7 @@ from controlplane.cli.core.invocation import (
     pass_invocation,
     yes_option,
 )
+from controlplane.cli.vm.migration import busy_options
 
 _SECONDS = Whole(1, "seconds")
 
@@ -41,8 +42,7 @@ _SECONDS = Whole(1, "seconds")
 @click.option("--stop-pinned", is_flag=True, help="Shut down VMs that cannot migrate, meanwhile.")
 @click.option("--stop-local", is_flag=True, help="Also those whose disks would be copied.")
 @click.option("--deadline", type=_SECONDS, help="Power off such a VM after this time. Default: 5m.")
-@click.option("--auto-converge", is_flag=True, help="Throttle a guest that is too busy to migrate.")
-@click.option("--max-downtime-ms", type=int, metavar="MS", help="Allow this much downtime.")
+@busy_options
 @click.option("--list", is_flag=True, help="List the runs.")
 @click.option("--show", metavar="RUN", help="Show a run and its nodes.")
 @click.option("--cancel", metavar="RUN", help="End a run; a running command may finish.")
