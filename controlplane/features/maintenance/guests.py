@@ -7,7 +7,15 @@ from collections.abc import Iterable, Iterator
 
 from shared.derived.maintenance import has_guest_on, unfinished_work
 from shared.derived.unpinned_vms import unshared_disks
-from shared.derived.vm_properties import device_tie, is_job, is_watched, migration_blocker
+from shared.derived.vm_properties import (
+    device_tie,
+    is_being_released,
+    is_job,
+    is_watched,
+    migration_blocker,
+    settings_hold,
+    start_hold,
+)
 from shared.model import Node, Power, Vm
 from shared.records.maintenance import RunOptions
 
@@ -23,7 +31,7 @@ class Fate(enum.Enum):
 
 def fate_of(vm: Vm, node: Node, options: RunOptions, pin: str = "") -> tuple[Fate, str]:
     """Return what becomes of a guest, and why. ``pin``: no other node could ever run it."""
-    if is_watched(vm):
+    if is_watched(vm) or is_being_released(vm):
         return Fate.BLOCK, migration_blocker(vm)
     tie = migration_blocker(vm) or device_tie(vm) or pin
     if is_job(vm):
@@ -33,6 +41,9 @@ def fate_of(vm: Vm, node: Node, options: RunOptions, pin: str = "") -> tuple[Fat
         return Fate.MIGRATE, ""
     if vm.spec.power is Power.PAUSED:
         why = f"{tie}, and a paused guest cannot shut down: resume or stop it"
+        return (Fate.BLOCK, why) if tie else (Fate.MIGRATE, "")
+    if hold := start_hold(vm) or settings_hold(vm):
+        why = f"it can neither migrate nor start again after a shutdown: {hold}"
         return (Fate.BLOCK, why) if tie else (Fate.MIGRATE, "")
     if options.stop_pinned or options.stop_local:
         return Fate.STOP, tie or f"its disks would be copied ({', '.join(local)})"

@@ -14,6 +14,7 @@ from itertools import chain
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.features.maintenance.guests import Fate, fate_of
 from controlplane.features.maintenance.health import is_impaired
 from controlplane.scheduler.filters import FILTERS
 from controlplane.scheduler.moves import move_request
@@ -24,9 +25,11 @@ from controlplane.scheduler.reasons import context_of
 from controlplane.scheduler.request import PlacementRequest, Ruled
 from controlplane.scheduler.snapshot import Snapshot
 from controlplane.state.cluster_state import ClusterState
-from shared.derived.unpinned_vms import unshared_disks
-from shared.derived.vm_properties import device_tie, is_job, is_watched
+from shared.derived.pools import selects
+from shared.derived.vm_properties import is_job
 from shared.model import Node, Power, Vm
+from shared.records.maintenance import RunOptions
+from shared.records.pools import Pool
 
 # These follow from what administrators have set, and those below from what a node reports.
 _SET = {Code.OTHER_TENANTS, Code.TAINTED, Code.NODE_LABELS, Code.PLACEMENT_RULE}
@@ -43,14 +46,16 @@ class Records(Struct, frozen=True):
 
     nodes: Mapping[str, Node]
     vms: Sequence[Vm]
-    impaired: Collection[str]
+    impaired: Collection[str] = ()
+    pools: Sequence[Pool] = ()
 
 
 def records_of(state: ClusterState) -> Records:
     """Return what a thread needs of the state. Call it on the event loop."""
     nodes = {stored.record.id: stored.record for stored in state.nodes.values()}
     impaired = {node.id for node in nodes.values() if is_impaired(state, node)}
-    return Records(nodes, [stored.record for stored in state.vms.values()], impaired)
+    pools = [stored.record for stored in state.all_of(Pool)]
+    return Records(nodes, [stored.record for stored in state.vms.values()], impaired, pools)
 
 
 def pins_of(
@@ -75,7 +80,7 @@ class _Group(Struct):
 class _Pins:
     def __init__(self, snapshot: Snapshot, records: Records, ruled: Ruled, local: bool) -> None:
         self._snapshot, self._records = snapshot, records
-        self._ruled, self._stop_local = ruled, local
+        self._ruled, self._options = ruled, RunOptions(stop_pinned=True, stop_local=local)
         nodes = records.nodes
         self._views = [v for v in snapshot.nodes.values() if v.id in nodes and not nodes[v.id].lost]
         # By a request's shape and a node's id. Nodes are examined only until one takes the VM.
@@ -143,9 +148,7 @@ class _Pins:
 
     def _stays(self, vm: Vm) -> bool:
         node = self._records.nodes[vm.status.node or ""]
-        is_local = self._stop_local and vm.spec.power is Power.RUNNING and unshared_disks(vm, node)
-        is_tied = is_watched(vm) or device_tie(vm) or (vm.adoption and vm.adoption.ties)
-        return bool(is_local or is_tied or self.alone(vm))
+        return fate_of(vm, node, self._options, self.alone(vm))[0] is Fate.STOP
 
     def _is_crowded(self, vm: Vm, group: _Group, label: str | None) -> bool:
         """Return whether a group needs more domains than it has without a VM's node."""
@@ -184,9 +187,12 @@ class _Pins:
         return refusal
 
     def _lasting_reason(self, request: PlacementRequest, view: NodeView) -> str:
-        inventory, lasting = self._records.nodes[view.id].inventory, _SET
+        node = self._records.nodes[view.id]
+        inventory, lasting = node.inventory, _SET
         if inventory is not None and request.move and view.id not in self._records.impaired:
-            silent = inventory.configured_pools.keys() - view.pools.keys()
+            # An agent that has just started names no pool that has not answered yet.
+            meant = {pool.name for pool in self._records.pools if selects(pool, node)}
+            silent = {*meant, *inventory.configured_pools} - view.pools.keys()
             faulty = {*inventory.pool_faults, *view.unavailable_pools, *silent}
             is_passing = faulty & {*request.disks_gib, *request.move.shared_gib}
             lasting = _SET | (_REPORTED - _OF_POOLS if is_passing else _REPORTED)

@@ -66,7 +66,7 @@ def _large_plan() -> list[BenchResult]:
         place = {"on": f"n{number % LARGE_NODES}", "apart": group, "disks": "default:20"}
         vms.append(make_vm(f"vm-{number}", vcpus=vcpus, memory=memory, **place))
     snapshot = build_snapshot(nodes, vms, SchedulerSettings())
-    records = Records({node.id: node for node in nodes}, vms, ())
+    records = Records({node.id: node for node in nodes}, vms)
     began_s = time.process_time()
     plan = plan_run(PlanInputs(records, {}, {}), snapshot, unruled, records.nodes, RunOptions())
     planned_s = time.process_time()

@@ -14,6 +14,7 @@ from shared.parts.cluster.maintenance import NodeMaintenance, UpdateStage
 from shared.parts.inventory import CpuFacts
 from shared.parts.ovn import OvnFacts
 from shared.records.identity import Share
+from shared.records.pools import Pool
 from tests.unit.features.maintenance.clusters import cluster_of, state_of
 from tests.worlds.scheduler.cluster_text import EPOCH, ClusterText
 
@@ -108,13 +109,33 @@ def test_faulty_pool_pins_no_guest_and_excuses_no_other_pool() -> None:
     assert "pool_not_shared" in pin(report(cluster(), pool_faults={"other": "it is full"}))
 
 
+@pytest.mark.parametrize(("labels", "is_pinned"), [({}, False), ({"rack": "1"}, True)])
+def test_pool_that_a_node_has_yet_to_report_pins_no_guest(
+    labels: dict[str, str], is_pinned: bool
+) -> None:
+    cluster = cluster_of("node a labels=rack:1; node b pools=; vm x disks=san:1")
+    state, dates = state_of(cluster), {"created_at": EPOCH, "updated_at": EPOCH}
+    state.put(Pool(id="pool-san", name="san", directory="/san", node_labels=labels, **dates), 1)
+    pins = pins_of(cluster.snapshot(), records_of(state), cluster.vms, unruled, stop_local=False)
+    assert bool(pins) is is_pinned
+
+
 def test_fault_of_overlay_networks_pins_no_guest() -> None:
     def on_overlay(_: Vm, request: PlacementRequest) -> PlacementRequest:
         return replace(request, ovn_mtu=1400)
 
     cluster = cluster_of(f"{_TWO}; vm x")
     assert "missing_network" in pin(cluster, on_overlay)
-    report(cluster, ovn=OvnFacts(release="23", address="192.0.2.2", mtu=1442, fault="its switch is down", switch_down=True))
+    report(
+        cluster,
+        ovn=OvnFacts(
+            release="23",
+            address="192.0.2.2",
+            mtu=1442,
+            fault="its switch is down",
+            switch_down=True,
+        ),
+    )
     cluster.nodes[1] = replace(cluster.nodes[1], ovn_behind_since=EPOCH)
     assert not pin(cluster, on_overlay)
 

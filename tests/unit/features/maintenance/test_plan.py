@@ -11,12 +11,14 @@ from controlplane.features.maintenance import plan as planning
 from controlplane.features.maintenance.pins import records_of
 from controlplane.features.maintenance.plan import PlanInputs, RunPlan, plan_run
 from controlplane.scheduler.request import unruled
+from shared.derived.vm_properties import DATA_CONFIRMED, SETTINGS_KNOWN
+from shared.model import Condition
 from shared.parts.inventory import ForeignLoad
 from shared.parts.ovn import OvnFacts, UplinkFacts
 from shared.parts.placement_policies import SpareNodes
 from shared.records.maintenance import RunOptions
 from tests.unit.features.maintenance.clusters import cluster_of, state_of
-from tests.worlds.scheduler.cluster_text import ClusterText
+from tests.worlds.scheduler.cluster_text import EPOCH, ClusterText
 
 THREE = "node a; node b; node c"
 
@@ -131,6 +133,25 @@ def test_all_refusals_are_given_at_once() -> None:
     assert len(plan.refusals) == 3
 
 
+@pytest.mark.parametrize(
+    ("hold", "guest", "is_refused"),
+    [
+        (SETTINGS_KNOWN, "", True),
+        (DATA_CONFIRMED, "devices=gpu:1000", True),
+        (DATA_CONFIRMED, "disks=default:1", False),
+    ],
+)
+def test_guest_that_could_not_start_again_is_never_shut_down(
+    hold: str, guest: str, is_refused: bool
+) -> None:
+    cluster = cluster_of(f"node a; node b; vm x {guest}")
+    held, vm = Condition(type=hold, status=False, message="why", since=EPOCH), cluster.vm("x")
+    cluster.vms = [replace(vm, status=replace(vm.status, conditions=(held,)))]
+    plan = plan_of(cluster, "a", stop_pinned=True, stop_local=True)
+    assert not plan.nodes[0].stops
+    assert refusals(plan) == [("cannot_leave", "x")] * is_refused
+
+
 def test_capacity_must_hold_the_guests_of_all_nodes_that_are_out() -> None:
     text = f"{THREE}; vm x memory=3000; vm y on=b memory=3000; vm z on=c memory=3000"
     assert not plan_of(text).refusals
@@ -145,7 +166,15 @@ def test_guests_may_use_the_spare_capacity_for_failover_as_in_a_drain() -> None:
 
 def test_plan_names_stopped_guests_paused_replication_and_routers() -> None:
     cluster = cluster_of("node a; node b; vm x disks=default:1")
-    node, ovn = cluster.nodes[1], OvnFacts(release="23", address="192.0.2.2", mtu=1442, uplinks=(UplinkFacts(name="wan", bridge="br0"),))
+    node, ovn = (
+        cluster.nodes[1],
+        OvnFacts(
+            release="23",
+            address="192.0.2.2",
+            mtu=1442,
+            uplinks=(UplinkFacts(name="wan", bridge="br0"),),
+        ),
+    )
     cluster.nodes[1] = replace(node, inventory=replace(node.inventory, ovn=ovn))
     a, b = plan_of(cluster, copies_on={"vm-x": ("node-b",)}, stop_local=True).nodes
     assert [(stay.vm.name, stay.why) for stay in a.stops] == [
