@@ -41,7 +41,7 @@ def run() -> list[BenchResult]:
                 bench, f"vm-{number}", MEMORIES_MIB[number // NODES % len(MEMORIES_MIB)]
             )
         assert set(Counter(bench.places().values()).values()) == {VMS_EACH}, "evenly loaded"
-        rolled = await roll_as_planned(bench, RunOptions())
+        rolled = await roll_as_planned(bench, RunOptions(), bench.cluster.nodes)
         made, as_planned = len(rolled.moves), Counter(rolled.moves) & Counter(rolled.planned)
         results.extend(
             [

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+from collections.abc import Iterable
 
 from msgspec import Struct
 
@@ -42,11 +43,12 @@ async def add_guest(
     assert (await bench.ended(made)).state is OperationState.SUCCEEDED
 
 
-async def roll_as_planned(bench: Bench, options: RunOptions) -> Rolled:
-    """Update all nodes in the plan's order; a person reboots and uncordons each one."""
+async def roll_as_planned(bench: Bench, options: RunOptions, names: Iterable[str]) -> Rolled:
+    """Update some nodes in the plan's order; a person reboots and uncordons each one."""
     context = bench.cluster.context()
     state = context.state
-    plan = plan_run(inputs_of(state), await snapshot_now(context), unruled, state.nodes, options)
+    ids = [state.node_id_by_name(name) or name for name in names]
+    plan = plan_run(inputs_of(state), await snapshot_now(context), unruled, ids, options)
     assert not plan.refusals, plan.refusals[0].why
     nodes = tuple(RunNode(node=turn.node.id, name=turn.node.name) for turn in plan.nodes)
     start = StartRun(nodes=nodes, options=options, terminal="", by=Author("admin"))

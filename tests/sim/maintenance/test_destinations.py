@@ -1,32 +1,42 @@
-"""The migrations of a rolling update prefer updated nodes, as its plan does."""
+"""The migrations of a rolling update avoid nodes that are still due, as its plan does."""
 
 from __future__ import annotations
 
-from collections import Counter
-
 import pytest
 
+from controlplane.services.node.nodes import set_cordon
+from controlplane.services.schemas.requests import CordonOrder
+from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.spec_parts import GroupRule, PlacementSpec
 from shared.records.maintenance import RunOptions
-from tests.sim.bench import Bench, run
+from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.maintenance.planned_roll import add_guest, roll_as_planned
+
+DUE = ("node-2", "node-3", "node-4")
 
 
 @pytest.mark.parametrize("together", [False, True])
-def test_only_the_guests_of_the_first_node_migrate_twice(together: bool) -> None:
+def test_each_guest_migrates_once_while_a_node_is_not_due(together: bool) -> None:
+    """Packing would choose the last node, and two drains need more slots than node-1 has."""
+
     async def story(bench: Bench) -> None:
         await bench.cluster.start()
         await bench.cluster.until_ready()
-        # More than a node's migration slots, and so much that an updated node gets the fullest.
-        for number in range(9):
-            rules = (GroupRule(group=f"g{number % 3}", hard=True),) * together
-            memory_mib = 1024 if number % 3 == 1 else 256
-            await add_guest(bench, f"vm-{number}", memory_mib, PlacementSpec(affinity=rules))
-        before = bench.places()
-        rolled = await roll_as_planned(bench, RunOptions())
-        first = rolled.plan.nodes[0].node.name
-        expected = {name: 1 + (node == first) for name, node in before.items()}
-        assert Counter(name for name, _ in rolled.moves) == expected
-        assert Counter(name for name, _ in rolled.planned) == expected
+        for name in DUE:
+            await open_only(bench, name)
+            rules = (GroupRule(group=name, hard=True),) * together
+            placement = PlacementSpec(affinity=rules, policy=PlacementPolicy.PACK)
+            for number in range(3):
+                await add_guest(bench, f"of-{name}-{number}", placement=placement)
+        await open_only(bench, *bench.cluster.nodes)
+        rolled = await roll_as_planned(bench, RunOptions(at_once=2), DUE)
+        assert sorted(rolled.moves) == sorted(rolled.planned)
+        assert sorted(rolled.moves) == [(name, "node-1") for name in sorted(bench.places())]
 
-    run(story, nodes=3)
+    run(story, nodes=4)
+
+
+async def open_only(bench: Bench, *names: str) -> None:
+    context = bench.cluster.context()
+    for name in bench.cluster.nodes:
+        await set_cordon(context, ADMIN, name, CordonOrder(), cordoned=name not in names)
