@@ -15,6 +15,7 @@ from tests.sim.aim import TARGETS
 from tests.sim.components.process import current
 from tests.sim.faults.injector import Pair
 from tests.sim.faults.kinds import FAULTS
+from tests.sim.maintenance.storm import simulate_rolls
 from tests.sim.peers.storm import simulate_peers
 from tests.sim.recovery.storm import simulate_recovery
 from tests.sim.runs import Ran, Simulate, Total, ran_as, run_all
@@ -25,6 +26,7 @@ from tests.sim.watchdog.storm import simulate_watchdogs
 KINDS: dict[str, Simulate] = {
     "peers": simulate_peers,
     "recovery": simulate_recovery,
+    "rolls": simulate_rolls,
     "watchdog": simulate_watchdogs,
 }
 
@@ -127,6 +129,7 @@ def _parse(arguments: Sequence[str]) -> argparse.Namespace:
     pairs = parser.add_mutually_exclusive_group()
     pairs.add_argument("--peers", action="store_true", help="migrate VMs between two clusters")
     pairs.add_argument("--recovery", action="store_true", help="fail over between two clusters")
+    pairs.add_argument("--rolls", action="store_true", help="update nodes one after the other")
     pairs.add_argument("--watchdog", action="store_true", help="fence nodes by their watchdogs")
     parser.add_argument("--coverage", action="store_true", help="print which faults met what")
     parser.add_argument("--trace", action="store_true", help="print everything that happened")

@@ -41,6 +41,7 @@ WORKLOADS: dict[str, type] = {
 WITHOUT_WORKLOAD: dict[str, str] = {
     "certificate": "It changes only the API's TLS listener, and simulated clients use no TLS.",
     "federation": "It needs several clusters: tests/sim/federation has its own seeds.",
+    "maintenance": "Its reboots would change every seed: tests/sim/maintenance/storm.py has Rolls.",
     "peers": "It needs two clusters: tests/sim/peers has its own seeds.",
     "recovery": "It needs two clusters: tests/sim/recovery has its own seeds.",
     "pool_loss": "No random pool stalls: tests/sim/watchdog/test_pool_loss.py has its stories.",
