@@ -136,7 +136,8 @@ def uncordon_marked(transaction: Transaction, node: Node, by: Author) -> None:
             f"maintenance run {run.name} is updating node {node.name!r} ({mark.stage.value}): wait "
             f"for it, or cancel it (novacron cluster roll --cancel {run.name})"
         )
-    transaction.audit("node.uncordoned", node.id, by)
+    if transaction.node(node.id) != node:
+        transaction.audit("node.uncordoned", node.id, by)
 
 
 def with_later_cordon(node: Node, reason: str, *, hands_off: bool) -> Node:

@@ -66,18 +66,20 @@ class Terminal:
     async def _serve(self, options: RunOptions) -> None:
         async with asyncio.TaskGroup() as tasks:
             watching = tasks.create_task(self._watch(tasks, options))
-            with contextlib.suppress(NotFound, StateConflict):
-                await self._renew()
+            await self._renew()
             self.has_lost = True
             for task in (watching, *self._work.values()):
                 task.cancel()
 
     async def _renew(self) -> None:
+        """Return once the run is lost."""
         while True:
             sent_s, commands = asyncio.get_running_loop().time(), set(self._commands)
             try:
                 run = await self._ask(services.renew_lease, LeaseRenewal(terminal=self.name))
-            except (Unavailable, OutcomeUnknown):
+            except (NotFound, StateConflict):
+                return
+            except NovacronError:
                 await asyncio.sleep(1)
                 continue
             updating = {node.name for node in run.nodes if node.stage is UpdateStage.UPDATING}
@@ -129,10 +131,10 @@ class Terminal:
         while True:
             try:
                 await self._ask(services.report_step, step)
-            except (Unavailable, OutcomeUnknown):
-                await asyncio.sleep(1)
             except (NotFound, StateConflict):
                 return False
+            except NovacronError:
+                await asyncio.sleep(1)
             else:
                 return True
 
