@@ -77,6 +77,13 @@ BODIES: dict[str, dict[str, Any]] = {
         "reason": "old",
     },
     "POST /event-rules": {"name": "new", "on": ["alert.fired"], "action": "cordon"},
+    "POST /maintenance-runs": {"nodes": ["n1"], "stop_pinned": True},
+    "POST /maintenance-runs/{maintenance_run}/actions/renew": {"terminal": "t" * 16},
+    "POST /maintenance-runs/{maintenance_run}/actions/report": {
+        "terminal": "t" * 16,
+        "node": "n1",
+        "report": "command_ended",
+    },
     "POST /silences": {"match": {"rule": "node_silent"}, "lifetime_s": 60},
     "POST /alert-routes": {"name": "new", "mail": ["ada@example.com"]},
     "POST /event-sinks": {"name": "new", "url": "syslog://logs.example.com"},

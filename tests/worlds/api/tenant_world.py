@@ -73,6 +73,7 @@ from shared.records.identity import (
     User,
 )
 from shared.records.images import ImageFormat
+from shared.records.maintenance import MaintenanceRun, RunState
 from shared.records.networks import Network
 from shared.records.peering.peers import Peer
 from shared.records.peering.recovery import RecoveryPlan
@@ -121,6 +122,21 @@ def _recovery_plan(world: World, name: str, tenant: str) -> str:
     source = {"peer": "rome", "cell": "r00002", "labels": {"app": "shop"}}
     plan = RecoveryPlan(id="", name=name, tenant=tenant, created_at=BORN, updated_at=BORN, **source)
     return world.apply(CreateRecoveryPlan(plan=plan, by=SYSTEM))
+
+
+def _maintenance_run(world: World) -> str:
+    """Return a run that has stopped, and so holds up nothing."""
+    run = MaintenanceRun(
+        id="maintenance-run-1",
+        name="roll-1",
+        created_at=BORN,
+        updated_at=BORN,
+        by="admin",
+        state=RunState.STOPPED,
+        terminal="t" * 16,
+    )
+    world.state.put(run, world.state.revision)
+    return run.id
 
 
 def _selftest() -> RequestSelftest:
@@ -407,6 +423,7 @@ class Cluster:
             "cell": "rome",
             "peer": _peer(world),
             "rebalance": world.apply(rebalance),
+            "maintenance_run": _maintenance_run(world),
             "selftest": world.apply(_selftest()),
             "vault": VAULT.id,
             "entry": BUILT_IN[0].name,
