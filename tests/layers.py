@@ -222,6 +222,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # Pure: prices, and what VMs at clouds cost and are mapped to.
         "controlplane.features.costs.prices",
         *(f"controlplane.features.clouds.{m}" for m in ("billing", "mapping", "port", "tags")),
+        # Pure: what becomes of guests in an update or a shutdown.
+        *(f"controlplane.features.maintenance.{m}" for m in ("guests", "shutdown_order")),
         # Pure: the hub's directory, and what a member accepts of it.
         "controlplane.features.federation.copies",
         "controlplane.features.federation.wire",
@@ -261,6 +263,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/cluster_backup": (
         # A restore's audit record begins a new chain.
         "controlplane.commands.audit_chain",
+        # A rolling update stops.
+        "controlplane.commands.node.maintenance",
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
@@ -458,6 +462,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/reconcilers": (
         # What watchdog daemons say.
         "novacron_watchdog.messages",
+        # What else runs on a node's machine.
+        "controlplane.fencing.rules",
         # The logic and ports of features, for the features' own reconcilers.
         "controlplane.features",
         # The port to other clusters, and their CAs.

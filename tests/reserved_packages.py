@@ -17,6 +17,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "botocore": {"controlplane/features/clouds/providers/aws.py": "the same"},
     "cel_expr_python": {"controlplane/rules/expression.py": "the language of placement rules"},
     "time": {
+        "controlplane/cli/cluster/roll/supervisor.py": "a program of its own, which times a lease",
         "novacron_watchdog/host.py": "the adapter of the daemon's clock",
         "controlplane/cli/vm/any_cell.py": "measures how near the cells are",
         "sdk/retries.py": "the SDK's own clock",
@@ -57,6 +58,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "controlplane/cli/cluster/roll/supervisor.py": "blocked output must not delay a signal",
         "novacron_watchdog/host.py": "a write to a hung disk must not block the daemon",
         "controlplane/cli/terraform/": "Terraform makes several calls at once, and each blocks",
         "standalone/container_guest.py": "builds the guest's kernel files while the cell starts",
@@ -91,6 +93,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its threads wait for engines",
     },
     "secrets": {
+        "controlplane/cli/cluster/roll/command.py": "a terminal's id must equal no other",
         "controlplane/cli/terraform/journal.py": "an idempotency key must equal no other",
         "standalone/demo/command.py": "other users of the machine must not guess the password",
         "controlplane/crypto/tokens.py": "secrets come from the system, never from a seed",
@@ -153,6 +156,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/transport/joining.py": "trusts the CA that a token names, and nobody before",
     },
     "subprocess": {
+        "controlplane/cli/cluster/roll/": "runs the user's commands for a rolling update",
         "agent/bridge_firewall.py": "a command for root, which runs iptables",
         "agent/containers/__main__.py": "a command for root, which runs apt and dpkg-deb",
         "controlplane/images/oci/converter.py": "a process of its own, which runs sqfstar and zstd",

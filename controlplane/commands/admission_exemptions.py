@@ -17,6 +17,9 @@ EXEMPTIONS: dict[str, tuple[str, ...]] = {
         "request_migration",
         "request_drain",
         "request_rebalance",
+        "start_maintenance_run",
+        "resume_maintenance_run",
+        "cancel_maintenance_run",
         "locate_vm",
     ),
     "lets a VM leave for another cluster, or cancels that and starts it again": (

@@ -184,6 +184,7 @@ CREATED = (
     ("placement-rules", {"name": "dmz", "expression": "true", "message": "no"}),
     ("price-lists", PRICES),
     ("silences", {"name": "n1", "match": {"node": "n1"}, "lifetime_s": 60}),
+    ("maintenance-runs", {"nodes": ["n1"], "stop_pinned": True}),
     *RECEIVERS,
     ("backup-targets", {"name": "nightly", "vault": "cellar", "url": "/backup"}),
     ("backup-plans", {"name": "gold", "targets": ["nightly"]}),
@@ -222,6 +223,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             names[kind] = (await client.post(f"/api/v1/{kind}s", json={})).json()["id"]
         names |= {"user": "ada", "service_account": "ci", "identity_provider": "company"}
         names |= {"network": "lan", "ssh_key": "ada", "pool": "default"}
+        names["maintenance_run"] = "roll-1"
         names |= {"template": "web", "tenant": "default", "peer": "rome"}
         names["recovery_plan"] = plan.name
         names |= {"import_source": SOURCE.name, "import": COPIED.name} | {

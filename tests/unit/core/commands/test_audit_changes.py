@@ -35,7 +35,9 @@ from tests.worlds.core.world import BORN, CELL, CoreWorld, spec
 from tests.worlds.samples.records import SAMPLES
 from tests.worlds.samples.vm import VM
 
-SUSPICIOUS = re.compile("pass|secret|sha|token|private|key|hash|digest|sealed|recovery|salt")
+SUSPICIOUS = re.compile(
+    "pass|secret|sha|token|private|key|hash|digest|sealed|recovery|salt|^terminal"
+)
 # Names that look like secrets and are none.
 HARMLESS = frozenset({"shared", "ssh_keys", "api_keys", "public_key", "key_id", "api_key"})
 # The name of a node's taint.

@@ -32,6 +32,7 @@ from shared.records.identity import (
 from shared.records.images import Image
 from shared.records.imports import Import, ImportSource
 from shared.records.ledger_head import LedgerHead
+from shared.records.maintenance import MaintenanceRun
 from shared.records.network.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
 from shared.records.network.security_groups import SecurityGroup
 from shared.records.networks import Network
@@ -100,7 +101,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool, VmGroup]
     known += [VmSchedule, NodeHardware, Cell, CellToken, HubCopy, HubKey, Membership, Cloud]
     known += [AdmissionRule, EventRule, Deleted, Peer, Departure]
-    known += [Replication, RecoveryPlan, RecoveryMember, RecoverySource]
+    known += [Replication, RecoveryPlan, RecoveryMember, RecoverySource, MaintenanceRun]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)
 

@@ -55,6 +55,7 @@ NO_VM_CHANGE = """
     set_taint settle_guess sign_on skip_image_update step_down store_content update_image
     use_login_link withdraw_join_token purge_deleted purge_before undelete_volume
     request_watchdog_test enable_watchdog disable_watchdog pause_watchdog
+    delete_maintenance_run renew_maintenance_lease report_maintenance_step
 """
 HOW_TO_CLASSIFY = """Add the tag of each command to exactly one of these:
 - EXEMPTIONS in controlplane/commands/admission_exemptions.py, under its reason, if it starts,

@@ -1,0 +1,1 @@
+"""Rolling updates with a real replica."""
