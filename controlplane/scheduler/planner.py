@@ -448,7 +448,8 @@ class Planner:
         self, request: PlacementRequest, entries: list[tuple[int, Filter]]
     ) -> Codes:
         """Return the first reason against each node that its VMs do not change."""
-        shape = lasting_shape(request)
+        # Only shares tell tenants apart here, and there may be more tenants than cached shapes.
+        shape = lasting_shape(request if self.snapshot.shares else replace(request, tenant=""))
         facts = self._columns.facts
         first, known = self._lasting.get(shape, (None, None))
         if first is None or known is None:
