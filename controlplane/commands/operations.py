@@ -32,6 +32,7 @@ from shared.derived.vm_properties import (
     attempt_generation,
     is_deleted,
     is_job,
+    is_told_to_stop,
     program_of,
     settings_hold,
     with_next_settings,
@@ -573,7 +574,7 @@ class ExpireOperation(Struct, frozen=True, kw_only=True):
         if operation.kind in LIVE_CHANGES.values():
             fault = replace(fault, detail=f"{fault.detail}. {_STAYS_PENDING}")
         end_operation(transaction, operation, OperationEvent.FAILED, fault)
-        if operation.kind == SOFT_SHUTDOWN and vm is not None and vm.request is not None:
+        if operation.kind == SOFT_SHUTDOWN and vm and vm.request and not is_told_to_stop(vm):
             # Withdrawn, or a node that returns the next day would shut the guest down then.
             put_vm(transaction, replace(vm, request=replace(vm.request, deadline_s=0.0)))
         if operation.kind == CREATE and vm is not None and not (vm.status.node or vm.member):

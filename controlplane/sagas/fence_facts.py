@@ -30,6 +30,7 @@ from controlplane.sagas.context import StepContext
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.state.cluster_state import ClusterState
 from controlplane.store import keys
+from shared.derived.maintenance import is_under_update
 from shared.errors import NodeUnreachable, Overloaded
 from shared.journals.fencing import Hold, Reached, RelayProbe, RelayProbed
 from shared.journals.migration import MigrationStage
@@ -82,12 +83,20 @@ def count_unreachable(
 ) -> tuple[int, int]:
     """Return how many nodes are unreachable, and how many there are."""
     nodes = [
-        stored.record
-        for stored in state.nodes.values()
-        if (off := stored.record.off) is None or (now - off.at).total_seconds() < OFF_COUNTS_S
+        node
+        for node in expected_nodes(state, trusts)
+        if node.off is None or (now - node.off.at).total_seconds() < OFF_COUNTS_S
     ]
     unreachable = (n.state is not NodeState.READY or not trusts(n.id) for n in nodes)
     return sum(unreachable), len(nodes)
+
+
+def expected_nodes(state: ClusterState, trusts: Callable[[str], bool]) -> list[Node]:
+    """Return all nodes but those that are away for their update: their silence shows nothing."""
+    nodes = (stored.record for stored in state.nodes.values())
+    return [
+        n for n in nodes if not is_under_update(n) or (n.state is NodeState.READY and trusts(n.id))
+    ]
 
 
 async def find_hold(context: StepContext, node: Node) -> Hold | None:
@@ -132,6 +141,8 @@ async def machine_hold(context: StepContext, node: Node) -> str | None:
 
 def would_unblock_a_vm(state: ClusterState, node: Node, ignored: Container[str] = ()) -> bool:
     """Return whether a VM that is not ``ignored`` could run elsewhere once the node is off."""
+    if is_under_update(node):
+        return False
     return any(vm_id not in ignored for vm_id in state.matching_vm_ids_on(node, _waits_for))
 
 
@@ -206,7 +217,8 @@ def _named_in(address: str) -> str:
 async def _probe_facts(context: StepContext, node: Node) -> ProbeFacts:
     """Ask other nodes, a few at a time, until enough of them have tried to reach this one."""
     nodes = context.state.nodes
-    needed = witnesses_needed(len(nodes))
+    size = len(expected_nodes(context.state, context.nodes.trusts))
+    needed = witnesses_needed(size)
     results: dict[str, Reached] = {}
     inventory = node.inventory
     relay = "" if inventory is None or inventory.migration is None else inventory.migration.relay
@@ -224,7 +236,7 @@ async def _probe_facts(context: StepContext, node: Node) -> ProbeFacts:
         for witness, reached in zip(group, answers, strict=True):
             if reached is not Reached.UNKNOWN and witness in nodes:
                 results[nodes[witness].record.name] = reached
-    return ProbeFacts(node=node.name, nodes=len(nodes), results=results)
+    return ProbeFacts(node=node.name, nodes=size, results=results)
 
 
 async def _probe(context: StepContext, node: Node, witness: str, relay: str) -> Reached:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.maintenance import is_under_update
 from shared.derived.states import OPERATION_ENDS
 from shared.derived.vm_properties import nodes_of
 from shared.journals.migration import DrainJournal
@@ -22,6 +23,8 @@ def node_to_wait_for(state: ClusterState, operation: Operation) -> str:
         return _cloud_to_wait_for(cloud, operation)
     nodes = (state.find(Node, node_id) for node_id in _nodes(state, operation))
     for node in nodes:
+        if node is not None and is_under_update(node) and not node.is_off:
+            return "the VM's node is being updated"
         since = None if node is None or node.is_off else node.unreachable_since
         if node is None or since is None:
             continue

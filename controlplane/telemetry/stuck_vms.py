@@ -15,7 +15,7 @@ from msgspec import Struct
 
 from controlplane.state.cluster_state import ClusterState, Versioned
 from controlplane.telemetry.progress import ProgressBoard
-from shared.derived.maintenance import is_shut_down
+from shared.derived.maintenance import is_shut_down, start_ban
 from shared.derived.start_order import start_wait
 from shared.derived.vm_properties import NICS_ATTACHED, PLACED, condition, is_watched, may_have_run
 from shared.journals.migration import MigrationStage
@@ -92,6 +92,8 @@ class VmWatch:
             return True
         node = self._node(vm.status.node)
         if node is not None and (is_unreachable(node) or node.hands_off):
+            return True
+        if node is not None and start_ban(self._state.cluster(), node, vm):
             return True
         if node is not None and node.is_off and vm.spec.ha.on_node_loss is not NodeLoss.RESTART:
             return True

@@ -39,6 +39,20 @@ def is_under_update(node: Node) -> bool:
     return node.maintenance is not None and node.maintenance.is_evacuated
 
 
+def work_ban(node: Node | None) -> str:
+    """Return why no work on disks may begin on a node, whose reboot would cut it off."""
+    mark = None if node is None or node.is_off else node.maintenance
+    if mark is None or mark.stage is UpdateStage.FAILED:
+        return ""
+    is_closed = mark.is_evacuated or mark.stage is UpdateStage.STOPPING
+    return "its node is being updated: wait until that is done" if is_closed else ""
+
+
+def is_awaited(node: Node) -> bool:
+    """Return whether a run has a node, and still expects to return it."""
+    return node.maintenance is not None and node.maintenance.stage is not UpdateStage.FAILED
+
+
 def has_guest_on(vm: Vm, node: Node) -> bool:
     """Return whether a VM's guest runs on a node, or is permitted to start there."""
     if vm.status.node != node.id:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shared.derived.vm_properties import addresses_of
+from shared.derived.vm_properties import addresses_of, is_told_to_stop
 from shared.model import AttemptState, ObservedPower, Power, Vm
 from shared.parts.attachments import bare_address
 from shared.parts.membership import CheckKind, Health, Probe
@@ -47,6 +47,7 @@ def is_ready(vm: Vm) -> bool:
         and vm.status.power_seen is ObservedPower.RUNNING
         and vm.spec.power is Power.RUNNING
         and not vm.deleting
+        and not is_told_to_stop(vm)
     )
 
 

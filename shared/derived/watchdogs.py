@@ -2,11 +2,18 @@
 
 from __future__ import annotations
 
+from shared.derived.maintenance import is_under_update
 from shared.model import Node, NodeState
 from shared.parts.node_power import WatchdogState
 
-# A report has this reason once the leader has told the daemon.
+# A report has one of these reasons once the leader has told the daemon.
 SHUT_DOWN = "the cluster is shut down"
+PARTNER_UPDATED = "a partner is being updated, and too few others remain"
+
+
+def hands_off_cause(node: Node) -> str:
+    is_updated = is_under_update(node)
+    return "the node is being updated" if is_updated else "the node is cordoned with --hands-off"
 
 
 def watchdog_standing(node: Node) -> tuple[WatchdogState, str]:
@@ -15,14 +22,15 @@ def watchdog_standing(node: Node) -> tuple[WatchdogState, str]:
     if watchdog is None or not watchdog.enabled:
         return WatchdogState.DISABLED, "it is not enabled"
     if node.hands_off:
-        return WatchdogState.PAUSED, "the node is cordoned with --hands-off"
+        return WatchdogState.PAUSED, hands_off_cause(node)
     if (until := watchdog.paused_until) is not None:
         return WatchdogState.PAUSED, f"it is paused until {until:%Y-%m-%d %H:%M} UTC"
     if watchdog.report.why == SHUT_DOWN:
         return WatchdogState.PAUSED, SHUT_DOWN
     if node.state is not NodeState.READY:
         return WatchdogState.FAULTY, "the node is not connected"
-    if watchdog.report.state in (WatchdogState.DISABLED, WatchdogState.PAUSED):
+    is_paused = watchdog.report.state in (WatchdogState.DISABLED, WatchdogState.PAUSED)
+    if is_paused and watchdog.report.why != PARTNER_UPDATED:
         return WatchdogState.IDLE, "its daemon has not confirmed the last change yet"
     return watchdog.report.state, watchdog.report.why
 

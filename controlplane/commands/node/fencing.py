@@ -16,6 +16,7 @@ from controlplane.commands.sagas import Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level, require_level
 from controlplane.power.agents import off_limit_s
+from shared.derived.maintenance import is_under_update
 from shared.errors import StateConflict
 from shared.journals.fencing import FenceJournal, Hold
 from shared.model import Node, NodeState, Operation
@@ -70,6 +71,11 @@ class RequestFence(Struct, frozen=True, kw_only=True, tag="request_fence"):
             raise StateConflict(f"{known.id} is being cancelled: try again in a few seconds")
         if known is not None and journal_of(known).asked:
             return known.id
+        if is_under_update(node):
+            raise StateConflict(
+                f"node {node.name!r} is being updated, and runs no guest, so it is not fenced. If "
+                f"it is off for good, confirm that (novacron node confirm-off {node.name})"
+            )
         if node.hands_off:
             raise StateConflict(
                 f"node {node.name!r} is cordoned with --hands-off, which prevents fencing: "

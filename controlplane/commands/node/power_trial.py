@@ -86,6 +86,8 @@ def reason_against(transaction: Transaction, node: Node) -> str:
 
 def reason_to_stay_on(transaction: Transaction, node: Node) -> str:
     """Return why no test may end the node's boot; empty if one may."""
+    if node.maintenance is not None:
+        return f"node {node.name!r} is being updated: wait until it is returned"
     if node.hands_off:
         return (
             f"node {node.name!r} is cordoned with --hands-off, which prevents fencing: uncordon "

@@ -15,7 +15,7 @@ from controlplane.commands.standby_series import delete_series, put_series
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.live_changes import has_open_attempt
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import PLACED, has_migrated, transit_hold
+from shared.derived.vm_properties import PLACED, has_migrated, is_told_to_stop, transit_hold
 from shared.errors import StateConflict
 from shared.journals.peers import LEAVING_STAGES, Counterpart, Transit, TransitStage
 from shared.messages.protocol import VmReport
@@ -100,8 +100,9 @@ def cancelled(transaction: Transaction, vm: Vm, why: str, *, restart: bool = Tru
         return replace(vm, transit=None)
     if transit.stage is not TransitStage.STOPPING:
         return replace(_restarted(vm), transit=None)
-    request = vm.request and replace(vm.request, deadline_s=0.0)  # withdraws the shutdown
-    return in_stage(transaction, replace(vm, request=request), TransitStage.RESUMING)
+    if vm.request is not None and not is_told_to_stop(vm):
+        vm = replace(vm, request=replace(vm.request, deadline_s=0.0))  # withdraws the shutdown
+    return in_stage(transaction, vm, TransitStage.RESUMING)
 
 
 def _restarted(vm: Vm) -> Vm:

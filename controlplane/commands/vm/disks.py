@@ -34,6 +34,7 @@ from controlplane.commands.vm.moved_disks import with_made_move, with_refused_mo
 from controlplane.commands.vm.vm_allocation import cdrom_of
 from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.live_changes import plug_tie
+from shared.derived.maintenance import work_ban
 from shared.derived.snapshot_memory import discarded_memory, with_outdated_memory
 from shared.derived.vm_properties import (
     all_files,
@@ -294,7 +295,8 @@ def check_changeable(transaction: Transaction, vm: Vm) -> None:
         raise StateConflict(
             f"{vm.name!r} has left {names}, which has not cleaned up yet: wait for it"
         )
-    if tie := backup_tie(vm) or plug_tie(vm):
+    ban = work_ban(transaction.find(Node, vm.status.node or ""))
+    if tie := backup_tie(vm) or plug_tie(vm) or ban:
         raise StateConflict(f"the disks of {vm.name!r} cannot be changed now: {tie}")
     if disks_change(vm) and vm.status.node is not None:
         raise StateConflict(

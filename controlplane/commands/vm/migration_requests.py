@@ -16,6 +16,7 @@ from controlplane.commands.vm.balanced_guests import check_balancer_may_move
 from controlplane.commands.vm.migrations import MIGRATE, copy_time, put_claim, record_event
 from shared.derived.busy_guests import is_emulated
 from shared.derived.live_changes import change_tie
+from shared.derived.maintenance import work_ban
 from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.states import vm_phase
 from shared.derived.unpinned_vms import (
@@ -214,6 +215,8 @@ def _check_free(transaction: Transaction, vm: Vm) -> StoppedMove | None:
         raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")
     if not is_copied:
         return None
+    if why := work_ban(node):
+        raise StateConflict(f"the disks of {vm.name!r} cannot be copied now: {why}")
     if vm.disks.pivot is not None:
         raise StateConflict(f"the node of {vm.name!r} has not reported its newest files yet")
     require_level(transaction, STORAGE_LEVEL, "offline migration of a VM with local disks")

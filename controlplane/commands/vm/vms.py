@@ -59,7 +59,13 @@ from controlplane.commands.vm.lost_deletions import (
 from controlplane.commands.vm.vm_allocation import parts_of
 from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction, check_action
-from shared.derived.vm_properties import PLACED, attempt_generation, backup_tie, undeletable_data
+from shared.derived.vm_properties import (
+    PLACED,
+    attempt_generation,
+    backup_tie,
+    is_told_to_stop,
+    undeletable_data,
+)
 from shared.errors import FieldError, NameTaken, StateConflict, ValidationFailed
 from shared.firmware.boot_entries import KNOWN_LOADERS
 from shared.firmware.secure_boot_keys import with_secure_boot
@@ -242,10 +248,12 @@ class ActOnVm(Struct, frozen=True, kw_only=True, tag="act_on_vm"):
             status = replace(status, crashes=0, not_before=None, fault=None, failed_on=failed)
         if vm.spec.power is Power.STOPPED:
             status = without_condition(status, PLACED)  # Its capacity may have been reallocated.
+        # Only a person cuts short the shutdown of a guest for maintenance.
+        kept = vm.request if transaction.is_automatic and is_told_to_stop(vm) else None
         changed = replace(
             vm,
             spec=replace(vm.spec, power=_POWERS.get(self.action, vm.spec.power)),
-            request=request,
+            request=request or kept,
             request_number=vm.request_number + (1 if request is not None else 0),
             status=status,
         )

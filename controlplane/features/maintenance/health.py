@@ -90,10 +90,13 @@ def _facilities(state: ClusterState, node: Node, inventory: Inventory) -> Iterat
         yield "KVM"
     if not node.faults:
         yield "a working libvirt"
-    # New microcode removes models that nobody uses.
-    yield from (
-        f"CPU model {m}" for m in sorted(_models_in_use(state, node) & {*inventory.cpu.models})
-    )
+    models, bridges = {*inventory.cpu.models}, {bridge.name for bridge in inventory.bridges}
+    # Only those in use are required: new microcode removes models. Afterwards all count, since
+    # their use may have ended.
+    if node.maintenance is None:
+        models &= _models_in_use(state, node)
+        bridges &= {stored.record.bridge for stored in state.all_of(Network)}
+    yield from (f"CPU model {model}" for model in sorted(models))
     unusable = {*inventory.pool_faults, *inventory.stalled_pools}
     for pool in inventory.pools:
         if not pool.unavailable and pool.name not in unusable:
@@ -101,8 +104,7 @@ def _facilities(state: ClusterState, node: Node, inventory: Inventory) -> Iterat
             if pool.mounted:
                 yield f"the mount of storage pool {pool.name}"
     yield from (f"network {name}" for name in inventory.networks)
-    bridges = {stored.record.bridge for stored in state.all_of(Network)}
-    yield from (f"bridge {b.name}" for b in inventory.bridges if b.name in bridges)
+    yield from (f"bridge {name}" for name in sorted(bridges))
     if (ovn := inventory.ovn) is not None:
         if not ovn.fault and node.ovn_behind_since is None:
             yield "overlay networks"

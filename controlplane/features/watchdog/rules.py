@@ -9,6 +9,7 @@ from functools import partial
 from controlplane.features.watchdog.partners import PARTNERS_MIN
 from novacron_watchdog.lease import ids_of
 from novacron_watchdog.messages import State, Status, Testimony, name_of, reset_within_s
+from shared.derived.watchdogs import PARTNER_UPDATED, hands_off_cause
 from shared.journals.fencing import Hold
 from shared.model import Node
 from shared.parts.node_power import NodeWatchdog, WatchdogState
@@ -22,7 +23,9 @@ Standing = tuple[WatchdogState, str]
 Testimonies = Mapping[str, Testimony]
 
 
-def reason_to_disarm(node: Node, watchdog: NodeWatchdog, *, protects_a_vm: bool) -> Standing | None:
+def reason_to_disarm(
+    node: Node, watchdog: NodeWatchdog, *, protects_a_vm: bool, loses_partner: bool = False
+) -> Standing | None:
     """Return why the records keep a node disarmed, apart from a pause."""
     if not watchdog.enabled:
         return WatchdogState.DISABLED, "it is not enabled"
@@ -32,7 +35,9 @@ def reason_to_disarm(node: Node, watchdog: NodeWatchdog, *, protects_a_vm: bool)
             f"watchdog test {node.name}"
         )
     if node.hands_off:
-        return WatchdogState.PAUSED, "the node is cordoned with --hands-off"
+        return WatchdogState.PAUSED, hands_off_cause(node)
+    if loses_partner:
+        return WatchdogState.PAUSED, PARTNER_UPDATED
     if not protects_a_vm:
         return WatchdogState.IDLE, "no VM of the node would restart elsewhere"
     return None

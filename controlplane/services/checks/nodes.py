@@ -16,6 +16,7 @@ from controlplane.services.node.fencing import hold_on
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state.cluster_state import ClusterState
 from controlplane.telemetry.windows import Rates
+from shared.derived.maintenance import is_under_update
 from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.watchdogs import watchdog_standing
 from shared.model import Node, NodeState
@@ -38,6 +39,8 @@ def check_nodes(state: ClusterState, versions: Collection[str]) -> Iterator[Issu
     nodes = [stored.record for stored in state.nodes.values()]
     healthy = 0
     for node in nodes:
+        if is_under_update(node) and not node.is_off:
+            continue  # Its run reports on it.
         found = [*_connection(state, node), *_faults(state, node), *_guests(state, node, versions)]
         healthy += not found
         yield from found

@@ -12,6 +12,7 @@ from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.node_loss import node_loss
 from shared.derived.disk_merges import has_mergeable_files
+from shared.derived.maintenance import start_ban
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
@@ -119,6 +120,10 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         return
     if status.unproven is not None:
         yield _of_condition(vm, RECOVERED, FindingVerdict.FAILED)
+    elif node and vm.spec.power is not Power.STOPPED and (ban := _ban(vm, node)):
+        remedy = "wait for the update; an operator sees its progress in novacron node ls"
+        yield _issue(vm, FindingCode.VM_AWAITS_UPDATE, ban, remedy, FindingVerdict.WARNING, None)
+        return
     elif (found := _without_tpm_state(vm) or _not_running(vm, now)) is not None:
         yield found
     elif _stays_unconnected(vm, now):
@@ -203,6 +208,10 @@ def _without_tpm_state(vm: Vm) -> Issue | None:
 def _is_stopped(vm: Vm) -> bool:
     attempt = vm.status.attempt
     return attempt is None or attempt.state is AttemptState.ENDED
+
+
+def _ban(vm: Vm, node: Node) -> str:
+    return start_ban(None, node, vm) if _is_stopped(vm) and not node.is_off else ""
 
 
 def _stays_unconnected(vm: Vm, now: datetime) -> bool:

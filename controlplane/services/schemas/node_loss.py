@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import datetime
 
+from shared.derived.maintenance import is_under_update
 from shared.derived.unpinned_vms import is_proven_stopped, tie_to_node
 from shared.derived.vm_properties import PLACED, condition
 from shared.model import Node, NodeState, Power, Vm
@@ -11,6 +12,8 @@ from shared.model import Node, NodeState, Power, Vm
 
 def node_loss(vm: Vm, node: Node | None) -> str:
     """Return a message about a VM's unreachable node; empty while the node reports the VM."""
+    if node is not None and is_under_update(node) and not node.is_off:
+        return "" if node.unreachable_since is None else "its node is being updated"
     if node is not None and node.state is NodeState.READY and node.libvirt_down_since is not None:
         return (
             f"libvirt on its node {node.name} has not responded since "

@@ -1,13 +1,16 @@
 """Describes rolling node updates, and the shutdown of the whole cluster."""
 
+from shared.catalog.alert_rule import MINUTE_S, AlertRule
 from shared.catalog.entries import (
     CLUSTER_OPERATORS,
     CLUSTER_VIEWERS,
     Audited,
+    Figure,
     Problem,
     Resource,
     Routine,
 )
+from shared.records.alerts import Severity
 from shared.records.maintenance import MaintenanceRun
 
 ENTRIES = (
@@ -33,4 +36,39 @@ ENTRIES = (
     Audited("cluster", "shutdown start"),
     Audited("maintenance_run", "cancel resume"),
     Audited("node", "update"),
+    Figure(
+        "novacron_node_update_failed",
+        ("node", "reason"),
+        "1 if a node's update has failed, and the node waits for a person.",
+    ),
+    Figure(
+        "novacron_node_update_unattended",
+        ("node", "run"),
+        "1 if a node is empty for its update, and waits for a terminal or a person.",
+    ),
+    Figure(
+        "novacron_maintenance_run_stopped",
+        ("run", "reason"),
+        "1 if the last rolling update has stopped, other than by a failed update or at its time.",
+    ),
+    AlertRule(
+        name="node_update_failed",
+        figure="novacron_node_update_failed",
+        by=("node", "reason"),
+        severity=Severity.CRITICAL,
+        summary="The update of node {node} has failed: {reason}",
+    ),
+    AlertRule(
+        name="node_update_unattended",
+        figure="novacron_node_update_unattended",
+        by=("node", "run"),
+        for_s=30 * MINUTE_S,
+        summary="Node {node} is empty, and {run} waits for its terminal or a person",
+    ),
+    AlertRule(
+        name="maintenance_run_stopped",
+        figure="novacron_maintenance_run_stopped",
+        by=("run", "reason"),
+        summary="Rolling update {run} has stopped: {reason}",
+    ),
 )

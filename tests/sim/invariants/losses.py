@@ -81,6 +81,7 @@ def brake_is_respected(before: Replay, event: SimEvent) -> Iterator[str]:
             for node in before.nodes.values()
             if node.state is NodeState.SILENT
             and ended_boot(node.boot_id) is None
+            and not (node.maintenance and node.maintenance.is_evacuated)
             and (node.id == record.target or record.updated_at - node.state_since > JUST_FALLEN)
         ]
         many = 2 * len(silent) >= len(before.nodes) or len(silent) >= SETTINGS.silent_max

@@ -8,6 +8,7 @@ import pytest
 
 from controlplane.features.recovery.reconcilers.source import SILENCE_S
 from shared.model import NodeState
+from shared.parts.cluster.maintenance import UpdateStage
 from tests.sim.peers.faults import confirm_off
 from tests.sim.peers.sites import TPM, Pair, Site, play
 
@@ -148,3 +149,27 @@ def test_deleted_standby_vm_loses_its_files_and_is_made_again() -> None:
         await migrates(pair, uuid)
 
     play(story)
+
+
+@pytest.mark.long
+def test_standby_vm_stays_on_a_node_that_is_updated() -> None:
+    async def story(pair: Pair) -> None:
+        uuid, old = await replicated(pair)
+        rome, node = pair.rome, pair.rome.node_of()
+
+        def stage() -> UpdateStage | None:
+            mark = next(n.maintenance for n in rome.replay.nodes.values() if n.name == old)
+            return None if mark is None else mark.stage
+
+        await rome.ask("POST", "/maintenance-runs", {"nodes": [old]})
+        await rome.until(lambda: stage() is UpdateStage.UPDATING, 60, 0.25)
+        node.lose_power()
+        await asyncio.sleep(60)
+        node.boot()
+        await rome.ask("POST", f"/nodes/{old}/actions/uncordon", {})
+        await rome.until(lambda: stage() is None, 60, 0.25)
+        assert rome.node_of() is node
+        assert files(rome, old)
+        await migrates(pair, uuid)
+
+    play(story, nodes=2)

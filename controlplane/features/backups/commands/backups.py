@@ -20,6 +20,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.backup_claims import backup_blocker, free_vm, reason_to_wait
 from controlplane.features.backups.commands.backup_index import counted_failure
+from shared.derived.maintenance import work_ban
 from shared.derived.vm_properties import (
     AS_RECORDED,
     condition,
@@ -27,7 +28,7 @@ from shared.derived.vm_properties import (
 from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim, BackupJournal
 from shared.messages.backup_orders import BackupJobState
-from shared.model import Operation, OperationState, Vm
+from shared.model import Node, Operation, OperationState, Vm
 from shared.parts.cluster.settings import BackupSlots
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.backups import (
@@ -153,7 +154,8 @@ def retained_checkpoints(all_series: Iterable[BackupSeries], vm: Vm) -> tuple[st
 def claim_vm(transaction: Transaction, operation: Operation) -> Operation:
     """Claim the VM and a slot, and choose the base. Raises StateConflict while there is none."""
     journal, vm = journal_of(operation), transaction.vm(operation.target)
-    if why := backup_blocker(vm) or reason_to_wait(vm):
+    ban = work_ban(transaction.find(Node, vm.status.node or ""))
+    if why := backup_blocker(vm) or reason_to_wait(vm) or ban:
         raise StateConflict(f"cannot back up {vm.name!r} yet: {why}")
     assert vm.status.node is not None, "its node is settled"
     others = (

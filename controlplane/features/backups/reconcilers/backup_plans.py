@@ -27,7 +27,7 @@ from controlplane.sessions.agent_sessions import AgentSessions
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.backup_coverage import covers, is_bad, is_postdated, is_suspect, newest_good
 from shared.derived.backup_schedule import begins_after, last_due, window
-from shared.derived.maintenance import is_shut_down
+from shared.derived.maintenance import is_awaited, is_shut_down
 from shared.errors import LeadershipLost, NovacronError
 from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Operation, Vm
@@ -240,7 +240,7 @@ class _Busy:
         self._nodes: Counter[str] = Counter()
         self._vaults: Counter[str] = Counter()
         self._vms: set[str] = set()
-        self._drained: set[str] = set()
+        self._drained = {id_ for id_, stored in state.nodes.items() if is_awaited(stored.record)}
         for operation in _sagas(state):
             if operation.kind == DRAIN:
                 self._drained.add(operation.target)

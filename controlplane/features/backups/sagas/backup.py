@@ -44,6 +44,7 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.vault_jobs import ask_node, ask_vault, poll_again, vault_of
 from shared.derived.live_changes import plug_tie
+from shared.derived.maintenance import work_ban
 from shared.derived.problems import problem, problem_of
 from shared.derived.vm_properties import attempt_generation, disks_change
 from shared.errors import NovacronError
@@ -94,6 +95,8 @@ async def _admit(context: StepContext) -> Outcome:
     vault = vault_of(context, journal_of(context.operation).target)
     if why := backup_blocker(vm):
         raise StepFailed(problem("backup_blocked", f"cannot back up {vm.name!r}: {why}"))
+    if why := work_ban(context.state.find(Node, vm.status.node or "")):
+        return await poll_again(why)
     waits = reason_to_wait(vm)
     # A pending change cannot finish on a lost node, so waiting for it would never end.
     is_changing = disks_change(vm) or vm.disks.pivot is not None or plug_tie(vm)

@@ -16,6 +16,7 @@ from controlplane.commands.sagas import CancelOperation, Effect, new_saga, open_
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import backup_blocker, reason_to_wait
+from shared.derived.maintenance import work_ban
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import backup_tie, migration_of
@@ -23,7 +24,7 @@ from shared.errors import Conflict, StateConflict
 from shared.journals.backups import BackupClaim
 from shared.journals.exports import ExportJournal
 from shared.messages.backup_orders import BackupJobState
-from shared.model import Operation, Vm
+from shared.model import Node, Operation, Vm
 
 EXPORT = "vm.export"
 # The step in which a replica reads the disks.
@@ -209,7 +210,8 @@ def claim_source(transaction: Transaction, operation: Operation) -> Operation:
     """Claim the VM whose disks are read. Raises StateConflict while that is not possible."""
     journal = journal_of(operation)
     vm, operations = transaction.vm(journal.source), transaction.all_of(Operation)
-    if why := export_blocker(vm) or why_changed(vm, journal) or reason_to_queue(vm, operations):
+    wait = reason_to_queue(vm, operations) or work_ban(transaction.find(Node, vm.status.node or ""))
+    if why := export_blocker(vm) or why_changed(vm, journal) or wait:
         raise StateConflict(f"cannot read the disks of {vm.name!r} yet: {why}")
     assert vm.status.node is not None, "its node is settled"
     claim = BackupClaim(operation=operation.id, node=vm.status.node, exports=True)

@@ -25,6 +25,7 @@ from controlplane.features.exports.commands.exports import (
 )
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
 from controlplane.sagas.vault_jobs import ask_node, poll_again
+from shared.derived.maintenance import work_ban
 from shared.derived.problems import problem
 from shared.derived.vm_properties import attempt_generation
 from shared.errors import Disconnected, NovacronError, StateConflict
@@ -50,7 +51,8 @@ CLOSE_LIMIT = timedelta(seconds=60) * TIMEOUT_FACTOR
 async def _admit(context: StepContext) -> Outcome:
     """Wait until the VM and a slot on its node are free, and claim both."""
     vm = _source(context)
-    if why := export_blocker(vm) or why_changed(vm, journal_of(context.operation)):
+    ban = work_ban(context.state.find(Node, vm.status.node or ""))
+    if why := export_blocker(vm) or why_changed(vm, journal_of(context.operation)) or ban:
         raise StepFailed(problem(StateConflict.code, f"cannot read {vm.name!r}: {why}"))
     if _is_drained(context, vm):
         return Writes(cancel_for_drain)

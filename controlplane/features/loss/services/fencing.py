@@ -22,6 +22,7 @@ from controlplane.fencing.rules import (
 )
 from controlplane.sagas.fence_facts import (
     count_unreachable,
+    expected_nodes,
     member_place,
     replica_place,
     would_unblock_a_vm,
@@ -29,6 +30,7 @@ from controlplane.sagas.fence_facts import (
 from controlplane.services.context import Context
 from controlplane.services.node.loss_plan import Fate, loss_settings
 from novacron_watchdog.messages import proof_time_s
+from shared.derived.maintenance import is_under_update
 from shared.derived.watchdogs import partner_names, watchdog_standing
 from shared.errors import Unavailable
 from shared.journals.fencing import Reached
@@ -60,13 +62,16 @@ def predict_fencing(
     # fails too.
     manual = {f.vm.id for f in fates if f.copy and (f.copy.is_manual or f.copy.node in ids)}
     names = {node.name for node in lost}
+    size = len(expected_nodes(state, lambda node_id: node_id not in ids))
     found: dict[tuple[bool, str], list[str]] = defaultdict(list)
     for node in lost:
         if node.is_off:
             found[False, "it is already off"].append(node.name)
+        elif is_under_update(node):
+            found[False, "not fenced, since it is being updated and runs no VM"].append(node.name)
         elif not would_unblock_a_vm(state, node, manual):
             found[False, "not needed, since no VM there can restart elsewhere"].append(node.name)
-        elif why := _why_manual(context, node, replace(facts, hands_off=node.hands_off)):
+        elif why := _why_manual(context, node, replace(facts, hands_off=node.hands_off), size):
             found[_by_watchdog(context, node, names, why)].append(node.name)
         else:
             found[False, f"automatic, after {facts.settings.off_after_s} s"].append(node.name)
@@ -96,7 +101,7 @@ def _by_watchdog(context: Context, node: Node, lost: set[str], why: str) -> tupl
     return False, f"{detail}, unless {' or '.join(arbiters)} fails too" if arbiters else detail
 
 
-def _why_manual(context: Context, node: Node, facts: RecordFacts) -> str:
+def _why_manual(context: Context, node: Node, facts: RecordFacts, size: int) -> str:
     if node.power is None or not node.power.devices:
         return f"no power device is configured. {_CONFIRM}"
     if not has_level(context.state, HARDWARE_LEVEL):
@@ -106,7 +111,7 @@ def _why_manual(context: Context, node: Node, facts: RecordFacts) -> str:
     migration = None if node.inventory is None else node.inventory.migration
     witnesses = min(WITNESSES, facts.nodes - facts.silent) if migration and migration.relay else 0
     results = dict.fromkeys(map(str, range(witnesses)), Reached.NOTHING)
-    probes = ProbeFacts(node=_NODE, nodes=len(context.state.nodes), results=results)
+    probes = ProbeFacts(node=_NODE, nodes=size, results=results)
     hold = first_hold(RECORD_RULES, facts, asked=False)
     hold = hold or first_hold(PROBE_RULES, probes, asked=False)
     return "" if hold is None else hold.why

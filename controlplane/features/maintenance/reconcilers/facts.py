@@ -189,10 +189,13 @@ class NodeFacts:
         if stage is UpdateStage.STOPPING and not is_disarmed(node):
             return "its watchdog is still armed"
         for other in (stored.record for stored in self._state.nodes.values()):
-            is_armed = other.watchdog is not None and other.watchdog.report.is_armed
+            report = other.watchdog and other.watchdog.report
+            is_armed = report and (report.is_armed or report.may_arm)
             counts = stage is UpdateStage.STOPPING or other.state is not NodeState.READY
             if is_armed and counts and not other.is_off and node.name in partner_names(other):
-                return f"the watchdog of {other.name} still depends on it"
+                why = f"the watchdog of {other.name} still depends on it"
+                away = f"; {other.name} is unreachable: repair it, or confirm that it is off"
+                return why if other.state is NodeState.READY else why + away
         return ""
 
     def _error_of(self, operation_id: str) -> str:

@@ -188,6 +188,8 @@ def obstacle_of(records: RecordView, rule: EventRule, object_id: str, now: datet
         return "the rule has already acted on it within the last hour"
     if node is None:
         return ""
+    if node.maintenance is not None:
+        return "it is being updated"
     if node.hands_off:
         return "somebody is working on it (cordon with --hands-off)"
     if any(operation.kind == DRAIN for operation in records.operations_on(node.id)):

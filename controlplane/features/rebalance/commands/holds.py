@@ -5,11 +5,13 @@ from __future__ import annotations
 from datetime import datetime, timedelta
 
 from controlplane.commands.restored import is_recovering
+from controlplane.state.cluster_state import ClusterState
 from shared.derived.backup_schedule import last_due, window
 from shared.derived.maintenance import is_shut_down
 from shared.journals.rebalancing import RebalanceOrder
 from shared.parts.cluster.rebalance_settings import RebalanceMode
 from shared.records.cluster import Cluster
+from shared.records.maintenance import MaintenanceRun
 
 # The VMs of a lost node start elsewhere first, and the node may be back by then.
 PAUSE_AFTER_LOSS = timedelta(minutes=15)
@@ -27,6 +29,12 @@ def why_paused(cluster: Cluster | None, now: datetime) -> str:
         return ""
     until = lost_at + PAUSE_AFTER_LOSS
     return f"a node was lost: moves are paused for 15 minutes, until {until:%Y-%m-%d %H:%M} UTC"
+
+
+def why_updating(state: ClusterState) -> str:
+    """Return why no automatic move begins: it would fill nodes that are about to be emptied."""
+    is_active = any(stored.record.is_active for stored in state.all_of(MaintenanceRun))
+    return "automatic moves are paused while nodes are updated" if is_active else ""
 
 
 def why_over(cluster: Cluster | None, order: RebalanceOrder, now: datetime) -> str:

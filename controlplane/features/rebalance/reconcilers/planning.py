@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level
-from controlplane.features.rebalance.commands.holds import why_paused
+from controlplane.features.rebalance.commands.holds import why_paused, why_updating
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.situation import cpu_figures, situation_of
@@ -16,7 +16,7 @@ from shared.records.cluster import Cluster
 def balanced_cluster(term: TermParts) -> Cluster | None:
     """Return the cluster; None before its upgrade is finalized, and while no move may begin."""
     cluster = term.state.cluster()
-    is_paused = why_paused(cluster, term.clock.now())
+    is_paused = why_paused(cluster, term.clock.now()) or why_updating(term.state)
     return cluster if has_level(term.state, STORAGE_LEVEL) and not is_paused else None
 
 

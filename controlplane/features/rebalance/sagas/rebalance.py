@@ -17,7 +17,7 @@ from datetime import datetime, timedelta
 from controlplane.commands.rebalance_journal import FAILURES_MAX, OPEN, journal_of
 from controlplane.commands.vm.migration_queue import MigrationQueue, newcomer
 from controlplane.commands.vm.migrations import IDLE_STAGES
-from controlplane.features.rebalance.commands.holds import why_over, why_paused
+from controlplane.features.rebalance.commands.holds import why_over, why_paused, why_updating
 from controlplane.features.rebalance.commands.moves import (
     abandon_move,
     begin_move,
@@ -140,6 +140,8 @@ REBALANCING = Saga(
 def _wait_if_paused(context: StepContext) -> Outcome | None:
     """Return the outcome that waits during a pause or for reconnecting nodes; otherwise None."""
     why = why_paused(context.state.cluster(), _now(context))
+    if not why and journal_of(context.operation).order.automatic:
+        why = why_updating(context.state)
     if context.operation.notes != ((why,) if why else ()):
         return Writes(note_pause(why))
     if why:

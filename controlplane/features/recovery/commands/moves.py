@@ -37,7 +37,8 @@ def must_leave(records: Records, vm: Vm) -> bool:
     if node is None or node.is_off:
         return True
     sagas = (operation.saga for operation in operations_on(records, node.id))
-    return any(isinstance(saga, DrainJournal) and vm.id not in saga.skip for saga in sagas)
+    drains = (saga for saga in sagas if isinstance(saga, DrainJournal) and not saga.run)
+    return any(vm.id not in drain.skip for drain in drains)
 
 
 def has_lost_node(records: Records, vm_id: str) -> bool:

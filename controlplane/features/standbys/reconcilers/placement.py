@@ -30,7 +30,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
 from controlplane.rules.standbys import node_search
 from controlplane.scheduler.standbys import share_rack
-from shared.derived.maintenance import is_shut_down
+from shared.derived.maintenance import is_awaited, is_shut_down
 from shared.derived.standby_rules import (
     disks_to_copy,
     lacks_nothing,
@@ -143,7 +143,8 @@ class PlaceStandbys:
         is_second_best = standby.node not in ("", there.id, node.id) or (
             not standby.node and share_rack(node.labels, there.labels)
         )
-        if (why or refusal or is_second_best) and await self._search(standby, vm, node, there, why):
+        may_improve = (refusal or is_second_best) and not is_awaited(there)
+        if (why or may_improve) and await self._search(standby, vm, node, there, why):
             return
         if series.problem and not why and series.copies and lacks_nothing(series.copies[-1], vm):
             # No further transfer comes that would clear it.
@@ -170,6 +171,8 @@ class PlaceStandbys:
             return "the VM is on its standby node"
         if node.is_off:
             return "the standby node is off"
+        if is_awaited(node):
+            return ""
         if unheard and self._term.clock.now() - max(unheard, self._since) > OUTAGE_GRACE:
             return "the standby node is unreachable"
         if node.cordoned and self._is_drained(node):

@@ -11,6 +11,7 @@ from controlplane.rules.masks import PlacementRules
 from controlplane.rules.standbys import next_starts
 from controlplane.scheduler.reasons import ReasonCode
 from controlplane.scheduler.standby_starts import CopyStart, StartCheck, StartChecker
+from shared.derived.maintenance import is_awaited
 from shared.model import Node, Vm
 from shared.records.standbys import StandbySeries
 
@@ -82,7 +83,9 @@ class StartRefusals:
         for checks in await self._term.offload(check_all):
             for vm_id, check in checks.items():
                 before, since = self._refused.pop(vm_id, (None, now))
-                if check.reasons:
+                there = self._term.state.find(Node, check.node)
+                # What a node refuses during its update says nothing about the time after it.
+                if check.reasons and (is_forbidden(check) or not (there and is_awaited(there))):
                     is_same = before is not None and before.node == check.node
                     self._refused[vm_id] = check, since if is_same else now
 

@@ -24,7 +24,7 @@ from controlplane.features.vm_groups.commands.states import (
 )
 from shared.derived.members import is_ready
 from shared.derived.states import vm_phase
-from shared.derived.vm_properties import PLACED, condition
+from shared.derived.vm_properties import PLACED, condition, is_held_for_maintenance
 from shared.model import VmPhase
 from shared.parts.membership import CheckKind, Health
 from shared.parts.restores import UnrecordedVm
@@ -466,7 +466,9 @@ class Planner:
 
 def _waits_for_capacity(member: Member) -> bool:
     placed = condition(member.vm, PLACED)
-    return not member.kept and placed is not None and not placed.status
+    is_refused = placed is not None and not placed.status
+    is_held = is_held_for_maintenance(member.vm) and not member.age_s
+    return not member.kept and is_refused and not is_held
 
 
 def _unsettled(member: Member) -> str:

@@ -9,12 +9,12 @@ from datetime import datetime
 from msgspec import Struct
 
 from controlplane.commands.reservations import Reservations, tenant_name
-from controlplane.commands.shared_objects import Records
 from shared.derived.live_changes import is_disconnected
+from shared.derived.maintenance import start_ban
 from shared.derived.members import is_being_restored, is_ready
 from shared.derived.start_order import start_wait
 from shared.derived.states import vm_phase
-from shared.derived.vm_properties import is_deleted
+from shared.derived.vm_properties import is_deleted, is_held_for_maintenance
 from shared.model import Node, ObservedPower, Power, Vm, VmPhase
 from shared.parts.membership import Health, Membership
 from shared.parts.restores import UnrecordedVm
@@ -73,7 +73,7 @@ def unrecorded_members(records: Reservations, group: VmGroup) -> list[Unrecorded
     return records.unrecorded.members_of(tenant_name(records, group.tenant), group.name)
 
 
-def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:
+def classify(records: Reservations, vms: Iterable[Vm], ages: Ages) -> list[Member]:
     """Return a group's members, oldest first."""
     members = []
     for vm in sorted(vms, key=lambda vm: (vm.created_at, vm.id)):
@@ -85,8 +85,11 @@ def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:
             node is None or (node.unreachable_since is None and not node.is_off)
         )
         state = _state(vm, vm.member, is_reachable=is_reachable)
-        # The wait for the start order is bounded, and no fault of the member.
-        is_held = bool(start_wait(vm)) and state is not MemberState.LEAVING
+        is_down = _is_down_for_maintenance(records, vm, node)
+        if is_down and state is MemberState.FAILING:
+            state = MemberState.UNKNOWN
+        # The wait for the start order is bounded. Neither that nor maintenance is a member's fault.
+        is_held = (bool(start_wait(vm)) or is_down) and state is not MemberState.LEAVING
         members.append(
             Member(
                 vm=vm,
@@ -99,6 +102,12 @@ def classify(records: Records, vms: Iterable[Vm], ages: Ages) -> list[Member]:
             )
         )
     return members
+
+
+def _is_down_for_maintenance(records: Reservations, vm: Vm, node: Node | None) -> bool:
+    if node is None or node.is_off or vm.spec.power is Power.STOPPED:
+        return False
+    return is_held_for_maintenance(vm) and bool(start_ban(records.cluster(), node, vm))
 
 
 def _state(vm: Vm, member: Membership, *, is_reachable: bool) -> MemberState:

@@ -18,7 +18,7 @@ from controlplane.services.context import Context, Principal, Scope
 from controlplane.services.operation_starts import check_capacity
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.validation import check_new_vm
-from shared.derived.maintenance import is_shut_down
+from shared.derived.maintenance import is_shut_down, is_under_update
 from shared.errors import (
     Conflict,
     LeadershipLost,
@@ -84,7 +84,8 @@ class MaintainGroups:
             self._stopwatch = Stopwatch()
             return
         nodes = (stored.record for stored in state.nodes.values())
-        unreachable = sum(node.state is NodeState.SILENT and not node.is_off for node in nodes)
+        silent = (node for node in nodes if node.state is NodeState.SILENT)
+        unreachable = sum(not (node.is_off or is_under_update(node)) for node in silent)
         around = Surroundings(
             now=self._term.clock.now(),
             epoch=cluster.epoch,

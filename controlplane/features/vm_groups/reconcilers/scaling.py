@@ -16,8 +16,9 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.context import Context
 from shared.derived.maintenance import is_shut_down
 from shared.derived.uptime import started_at
+from shared.derived.vm_properties import is_held_for_maintenance
 from shared.errors import NotFound, StateConflict
-from shared.model import Vm
+from shared.model import Power, Vm
 from shared.records.vm_groups import VmGroup
 
 # Each asks the other replicas, and waits a second for one that hangs.
@@ -53,9 +54,11 @@ class AutoscaleGroups:
         percents = await cpu_percents(context, warm, now)
         now_s, warming = asyncio.get_running_loop().time(), len(ready) - len(warm)
         count = autoscaler.decide(now_s, percents, len(warm), group.count, group.scaling, warming)
-        # A scale-in would delete failing members first, also when they must not be replaced.
+        # A scale-in would delete failing members first, also when they must not be replaced. And
+        # the load of a member that is down for maintenance may be missing.
         has_failures = any(
-            vm.member and vm.member.was_ready and vm.member.failure
+            (vm.member and vm.member.was_ready and vm.member.failure)
+            or (is_held_for_maintenance(vm) and vm.spec.power is Power.RUNNING)
             for vm in context.state.members_of(group.id)
         )
         if count == group.count or (count < group.count and has_failures):

@@ -22,7 +22,7 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.fence_facts import would_unblock_a_vm
 from controlplane.scheduler.standbys import RACK
 from novacron_watchdog.messages import Order, Partner, Status, name_of
-from shared.derived.maintenance import is_shut_down
+from shared.derived.maintenance import is_shut_down, is_under_update
 from shared.derived.watchdogs import SHUT_DOWN
 from shared.errors import NovacronError
 from shared.model import Node, NodeState
@@ -60,6 +60,8 @@ class OrderDaemons:
         self._asked_s: dict[str, float] = {}
         self._plan: tuple[object, dict[str, list[str]]] = (None, {})
         self._is_early = True
+        # The names of the nodes that are being updated, which are nobody's partners.
+        self._updated: set[str] = set()
         # The ids of the nodes for each remaining pass of this round.
         self._turns: list[list[str]] = []
 
@@ -102,7 +104,8 @@ class OrderDaemons:
         self._seen = {name: seen for name, seen in self._seen.items() if seen.at_s >= since_s}
         self._is_early = self._began_s > since_s
         places = [Place(node.name, node.labels.get(RACK, "")) for node in nodes]
-        present = self._seen.keys() - {node.name for node in nodes if node.is_off}
+        self._updated = {node.name for node in nodes if is_under_update(node)}
+        present = self._seen.keys() - self._updated - {node.name for node in nodes if node.is_off}
         arbiters = sorted(self._arbiters - {node.name for node in nodes})
         if self._plan[0] != (inputs := (places, arbiters, present)):
             self._plan = inputs, await self._term.offload(lambda: choose_partners(*inputs))
@@ -122,19 +125,23 @@ class OrderDaemons:
             partners = before
         # The daemon's own clock ends a pause: this leader's date may be wrong.
         until, now = watchdog.paused_until, self._term.clock.now()
+        disarm = self._reason_to_disarm(node, watchdog, partners)
         return Order(
             partners=partners,
             timeout_s=watchdog.timeout_s,
-            device="" if self._reason_to_disarm(node, watchdog) else watchdog.tested_device,
+            device="" if disarm else watchdog.tested_device,
             pause="" if until is None else until.isoformat(),
             pause_s=0 if until is None else math.ceil((until - now).total_seconds()),
         )
 
-    def _reason_to_disarm(self, node: Node, watchdog: NodeWatchdog) -> rules.Standing | None:
+    def _reason_to_disarm(
+        self, node: Node, watchdog: NodeWatchdog, partners: list[Partner]
+    ) -> rules.Standing | None:
         if watchdog.enabled and is_shut_down(self._term.state.cluster()):
             return WatchdogState.PAUSED, SHUT_DOWN
         protects = watchdog.enabled and would_unblock_a_vm(self._term.state, node)
-        return rules.reason_to_disarm(node, watchdog, protects_a_vm=protects)
+        loses = any(name_of(partner["id"]) in self._updated for partner in partners)
+        return rules.reason_to_disarm(node, watchdog, protects_a_vm=protects, loses_partner=loses)
 
     def _is_new(self, node: Node, order: Order | None) -> bool:
         known = self._statuses[node.id]["order"] if order is not None else None
@@ -206,8 +213,8 @@ class OrderDaemons:
     def _report(
         self, node: Node, watchdog: NodeWatchdog, status: Status, reachable: set[str]
     ) -> WatchdogReport:
-        disarm = self._reason_to_disarm(node, watchdog)
         order = status["order"]
+        disarm = self._reason_to_disarm(node, watchdog, order["partners"] if order else [])
         pause = datetime.fromisoformat(order["pause"]) if order and status["paused"] else None
         state, why = rules.standing(disarm, pause, status, reachable)
         was_disarmed = watchdog.report.state in (WatchdogState.IDLE, WatchdogState.PAUSED)

@@ -20,13 +20,15 @@ from controlplane.features.backups.reconcilers.vaults import FAILED_POLLS_MAX, W
 from controlplane.features.backups.services.pending import pending_actions
 from shared.derived.backup_coverage import is_overdue
 from shared.journals.backups import BackupJournal, VerifyJournal
-from shared.model import Operation
+from shared.model import Node, Operation
+from shared.parts.cluster.maintenance import UpdateStage
 from shared.parts.schedules import Schedule
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification
 from shared.runtime.ids import IdSource
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import CELL
 from tests.worlds.features.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
+from tests.worlds.features.marked_nodes import marked
 
 R = TypeVar("R")
 
@@ -107,6 +109,15 @@ async def test_a_vm_is_backed_up_once_for_each_time_of_its_plan() -> None:
 async def test_plan_begins_no_backup_after_its_window_or_while_paused() -> None:
     assert await later(3700, PlanWorld().back_up_all()) == 0
     assert await later(60, PlanWorld(paused=True).back_up_all()) == 0
+
+
+async def test_plan_waits_for_the_update_of_a_node() -> None:
+    world = PlanWorld()
+    node = world.state.find(Node, world.vm(world.db).status.node)
+    world.put(marked(node, UpdateStage.READY))
+    assert await later(60, world.back_up_all()) == 0
+    world.put(node)
+    assert await later(60, world.back_up_all()) == 1
 
 
 async def test_a_vm_is_never_backed_up_to_two_targets_at_once() -> None:

@@ -17,6 +17,7 @@ from shared.parts.cluster.rebalance_settings import RebalanceMode, Relief
 from shared.parts.restores import Restored
 from shared.parts.schedules import Weekday
 from shared.parts.spec_parts import MigrationSpec
+from shared.records.maintenance import MaintenanceRun, RunState
 from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.features.balancer_world import BalancerWorld
 
@@ -160,6 +161,18 @@ async def test_no_run_begins_while_a_restore_settles(world: BalancerWorld) -> No
     await world.pass_time(hours=2)
 
     assert (world.runs, world.plans) == ([], 0)
+
+
+async def test_the_night_waits_for_a_rolling_update(world: BalancerWorld) -> None:
+    world.add_vms(world.n1, 4)
+    run = MaintenanceRun(id="run-1", name="roll-1", created_at=BORN, updated_at=BORN, by="ada")
+    world.put(run)
+    await world.pass_time(minutes=70)
+    assert not world.runs
+
+    world.put(replace(run, state=RunState.SUCCEEDED))
+    await world.pass_time(minutes=10)
+    assert len(world.runs) == 1
 
 
 async def test_the_night_waits_after_the_loss_of_a_node(world: BalancerWorld) -> None:
