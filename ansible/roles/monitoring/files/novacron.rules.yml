@@ -108,6 +108,12 @@ groups:
         expr: max by (peer) (last_over_time(novacron_replicated_vms_waiting[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:replicated_vms_ran_twice
         expr: max by (peer) (last_over_time(novacron_replicated_vms_ran_twice[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:node_update_failed
+        expr: max by (node, reason) (last_over_time(novacron_node_update_failed[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:node_update_unattended
+        expr: max by (node, run) (last_over_time(novacron_node_update_unattended[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:maintenance_run_stopped
+        expr: max by (run, reason) (last_over_time(novacron_maintenance_run_stopped[3m]) and on (instance) novacron:trusted_replica)
       - alert: NovaCronNoLeader
         expr: (max(novacron_is_leader) or vector(0)) < 1
         for: 1m
@@ -534,3 +540,25 @@ groups:
         annotations:
           summary: "VMs that kept running after their failover to {{ $labels.peer }}: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/vms-ran-twice.md
+      - alert: NovaCronNodeUpdateFailed
+        expr: novacron:node_update_failed > 0
+        labels:
+          severity: critical
+        annotations:
+          summary: "The update of node {{ $labels.node }} has failed: {{ $labels.reason }}"
+          runbook_url: docs/runbooks/node-update-failed.md
+      - alert: NovaCronNodeUpdateUnattended
+        expr: novacron:node_update_unattended > 0
+        for: 30m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Node {{ $labels.node }} is empty, and {{ $labels.run }} waits for its terminal or a person"
+          runbook_url: docs/runbooks/node-update-unattended.md
+      - alert: NovaCronMaintenanceRunStopped
+        expr: novacron:maintenance_run_stopped > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "Rolling update {{ $labels.run }} has stopped: {{ $labels.reason }}"
+          runbook_url: docs/runbooks/maintenance-run-stopped.md

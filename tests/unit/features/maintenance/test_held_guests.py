@@ -28,6 +28,12 @@ class Hold:
         shut_down_for_maintenance(transaction, transaction.vm(VM_ID), 300, Author("ada"))
 
 
+class Expire:
+    def decide(self, transaction: Transaction) -> None:
+        transaction.is_automatic = True
+        ExpireVm(vm_id=VM_ID, seen=EXPIRY).decide(transaction)
+
+
 def held() -> CoreWorld:
     world = world_of(a_cluster(), a_node(boot_id="boot-1"), a_vm(expiry=EXPIRY))
     world.apply(Hold())
@@ -37,7 +43,7 @@ def held() -> CoreWorld:
 def test_expiry_lets_the_guest_finish_its_shutdown() -> None:
     world = held()
     request = world.vm(VM_ID).request
-    world.apply(ExpireVm(vm_id=VM_ID, seen=EXPIRY))
+    world.apply(Expire())
     assert (world.vm(VM_ID).spec.power, world.vm(VM_ID).request) == (Power.STOPPED, request)
 
 
