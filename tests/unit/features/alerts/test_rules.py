@@ -56,7 +56,7 @@ NAMES = {
 }
 # Rules whose fault shows after a while: in an hour of history, or in the moment of a change.
 OWN_TESTS = {"pool_fills", "foreign_writes"}
-NAMES |= {"peer": "rome"}
+NAMES |= {"peer": "rome", "run": "roll-1", "reason": "unreachable"}
 
 
 def series_of(rule: AlertRule, value: float) -> tuple[Series, ...]:
