@@ -127,8 +127,7 @@ def _run(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
 async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     """Serve until a signal stops the process; guests stay as they are."""
     systemd = Systemd(os.environ)
-    tls = _material(config)
-    rng = random.SystemRandom()
+    tls, rng = _material(config), random.SystemRandom()
     node = _node_facts(config)
     disk, sampling = ThreadOffload("fence"), ThreadOffload("sampling")
     hashing = ThreadOffload("images", threads=FETCHES_AT_ONCE_MAX)

@@ -1,4 +1,4 @@
-"""How the other features treat a node under update, and a VM that is held on it."""
+"""Other features allow for a node under update, and for a VM that is held on it."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from controlplane.commands.node.fencing import RequestFence
+from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.node.power_trial import reason_to_stay_on
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.disks import check_changeable
@@ -22,7 +23,7 @@ from shared.derived.states import VmAction
 from shared.errors import StateConflict
 from shared.model import DiskSpec, Power
 from shared.parts.cluster.maintenance import UpdateStage
-from shared.records.maintenance import RunOptions
+from shared.records.maintenance import MaintenanceRun, RunOptions
 from tests.sim import group_bench, standby_bench
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.maintenance.by_hand import (
@@ -194,3 +195,16 @@ def test_group_awaits_its_held_member() -> None:
         assert [action.action for action in bench.actions].count("vm.create") == 3
 
     group_bench.run(story)
+
+
+@pytest.mark.long
+def test_run_ends_when_its_empty_node_is_removed() -> None:
+    async def story(bench: Bench) -> None:
+        await bench.start(disks=SHARED)
+        context, home = bench.cluster.context(), node_of(bench).name
+        run_id = await take_down(bench, home)
+        await context.execute(RemoveNode(node_id=record(bench, home).id, by=Author("admin")))
+        await bench.until(lambda: not context.state.find(MaintenanceRun, run_id).is_active)
+        assert not figures(bench)
+
+    run(story)

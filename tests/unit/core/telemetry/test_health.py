@@ -16,6 +16,7 @@ from controlplane.commands.vm.attempts import NotePlacement
 from controlplane.features.alerts.rules import RULES
 from controlplane.features.certificate.checks import certificate_figures
 from controlplane.features.costs.budget_watch import budget_figures
+from controlplane.features.maintenance.checks import run_figures
 from controlplane.features.recovery.checks import recovery_figures
 from controlplane.features.vm_groups.checks import group_figures
 from controlplane.store.space import StoreHealth
@@ -76,6 +77,7 @@ class Watched(MoveWorld):
                     lambda now: certificate_figures(self.state, now),
                     lambda _: group_figures(self.state),
                     lambda now: recovery_figures(self.state, now),
+                    lambda now: run_figures(self.state, now),
                     lambda _: {name: {} for name in OF_FEATURES},
                 ),
             ),

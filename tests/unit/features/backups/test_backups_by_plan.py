@@ -13,22 +13,24 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.guard.holds import Hold, HoldCause
-from controlplane.commands.transaction import Command
+from controlplane.commands.transaction import Command, Transaction
+from controlplane.features.backups.commands.backups import claim_vm
 from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
 from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
 from controlplane.features.backups.reconcilers.vaults import FAILED_POLLS_MAX, WatchVaults
 from controlplane.features.backups.services.pending import pending_actions
 from shared.derived.backup_coverage import is_overdue
+from shared.errors import StateConflict
 from shared.journals.backups import BackupJournal, VerifyJournal
 from shared.model import Node, Operation
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.parts.schedules import Schedule
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Keep, Vault, Verification
 from shared.runtime.ids import IdSource
+from tests.worlds.core.marked_nodes import marked
 from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import CELL
 from tests.worlds.features.backup_saga_world import OTHER_TARGET, ROOT, TARGET, BackupWorld
-from tests.worlds.features.marked_nodes import marked
 
 R = TypeVar("R")
 
@@ -118,6 +120,15 @@ async def test_plan_waits_for_the_update_of_a_node() -> None:
     assert await later(60, world.back_up_all()) == 0
     world.put(node)
     assert await later(60, world.back_up_all()) == 1
+
+
+async def test_requested_backup_claims_no_vm_on_an_evacuated_node() -> None:
+    world = PlanWorld()
+    await later(60, world.plans.reconcile())
+    (backup,) = world.under_way()
+    world.put(marked(world.state.find(Node, world.vm(world.db).status.node)))
+    with pytest.raises(StateConflict, match="is being updated"):
+        claim_vm(Transaction(world.state, world.ids, world.loop_clock.now()), backup)
 
 
 async def test_a_vm_is_never_backed_up_to_two_targets_at_once() -> None:

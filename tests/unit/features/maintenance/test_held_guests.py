@@ -1,4 +1,4 @@
-"""What must not cut short the shutdown of a held guest, or outlast its node's update."""
+"""Nothing cuts short the shutdown of a held guest; a returned node lacks only what it lost."""
 
 from __future__ import annotations
 
@@ -16,9 +16,9 @@ from shared.errors import StateConflict
 from shared.model import Power, Vm
 from shared.parts.cpu_models import QEMU64
 from shared.parts.expiry import Expiry
+from tests.worlds.core.marked_nodes import marked
 from tests.worlds.core.tables import NOW, VM_ID, a_cluster, a_node, a_vm, world_of
 from tests.worlds.core.world import CoreWorld
-from tests.worlds.features.marked_nodes import marked
 
 EXPIRY = Expiry(until=NOW)
 
