@@ -12,6 +12,8 @@ EXEMPTIONS: dict[str, tuple[str, ...]] = {
         "act_on_vm",
         "act_on_cloud_vm",
         "skip_scheduled_vms",
+        "shut_down_cluster",
+        "start_cluster",
     ),
     "moves a VM, or records where it is": (
         "request_migration",

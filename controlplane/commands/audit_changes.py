@@ -17,7 +17,7 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.deleted import Deleted
 from shared.records.federation import HubCopy
 from shared.records.idempotency import IdempotencyRecord
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.webhooks import Backlog, DeadLetters, Positions
 from shared.runtime.codec import to_json

@@ -26,8 +26,7 @@ from shared.derived.vm_properties import (
 from shared.model import Operation, Record, Term, Vm
 from shared.parts.audit import ChainEnd
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
-from shared.records.ledger import LedgerEntry
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, LedgerEntry, LedgerHead
 from shared.runtime.codec import pack
 from shared.runtime.tracing import derived_trace
 

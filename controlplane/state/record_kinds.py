@@ -24,7 +24,7 @@ from shared.records.identity import (
     Tenant,
     User,
 )
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from shared.records.network.routers import ProtectedHosts
 from shared.records.node_hardware import NodeHardware
 from shared.records.peering.peers import Departure, Replication

@@ -14,7 +14,7 @@ from shared.records.deleted import Deleted
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import ApiKey, LoginLink, Preferences, Session, Share, SigningKey
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from shared.records.network.routers import ProtectedHosts
 from shared.records.node_hardware import NodeHardware
 from shared.records.peering.peers import Departure, Replication

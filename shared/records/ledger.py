@@ -8,10 +8,15 @@ from __future__ import annotations
 
 from datetime import UTC, date, datetime, timedelta
 
-from msgspec import Struct
+from msgspec import Struct, field
+
+from shared.model import Record
 
 DAY_S = 86_400
 ONE_DAY = timedelta(days=1)
+LEDGER = "ledger"
+# At up to 100 bytes each, the record stays far below etcd's limit.
+DELETED_TENANTS_MAX = 2000
 
 
 class Holding(Struct, frozen=True, kw_only=True, array_like=True, gc=False):
@@ -194,3 +199,25 @@ def start_of(day: date) -> int:
 def days_from(first: date, last: date) -> list[date]:
     """Return both days, and those between them."""
     return [first + number * ONE_DAY for number in range((last - first).days + 1)]
+
+
+class LedgerHead(Record, frozen=True, kw_only=True):
+    """The ledger's singleton record; transactions have notes from its creation on.
+
+    The first file is made of the notes after ``first_seq``, from ``begun_s`` on, which is 0 until
+    the first opening balance is complete. ``epoch`` is the cluster's at the last one. ``day`` is
+    the newest closed day and ``digest`` its file's; the next is made of the notes after ``seq``.
+
+    From schema level 6 on, ``has_volume_labels`` says that an opening balance has given attached
+    volumes the labels of their VMs, and ``deleted_tenants`` has names by id, oldest first.
+    """
+
+    id: str = LEDGER
+    first_seq: int
+    begun_s: int = 0
+    epoch: int = 0
+    day: date | None = None
+    digest: bytes = b""
+    seq: int
+    has_volume_labels: bool = False
+    deleted_tenants: dict[str, str] = field(default_factory=dict)

@@ -30,7 +30,9 @@ from controlplane.ports.registry import Ports
 from controlplane.services.context import Context, Permission, Principal, Scope
 from shared.records.ledger import (
     DAY_S,
+    LEDGER,
     Holding,
+    LedgerHead,
     NodeCapacity,
     Note,
     PoolRoom,
@@ -38,7 +40,6 @@ from shared.records.ledger import (
     days_from,
     start_of,
 )
-from shared.records.ledger_head import LEDGER, LedgerHead
 from shared.records.price_lists import PriceList
 from shared.runtime.codec import pack
 from shared.runtime.executor import ThreadOffload

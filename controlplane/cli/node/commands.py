@@ -161,20 +161,24 @@ def _mark(
         answer = invocation.client.post(path_of("nodes", name, "actions", action), body)
         if "hands_off" in body and (seen := answer.decode(NodeView)).watchdog is not None:
             await_disarmed(invocation, (seen.name,))
-        if waits and answer.decode(NodeView).maintenance is not None:
+        if waits and _is_returning(answer.decode(NodeView)):
             answer = _await_return(invocation, answer)
         if output.form is Format.JSON:
             output.json(answer.body)
         else:
             seen = answer.decode(NodeView)
             changed, result = seen.name or name, f"{action}ed"
-            if action == "uncordon" and seen.maintenance is not None:
+            if action == "uncordon" and _is_returning(seen):
                 result = "is uncordoned once it is healthy"
             elif action == "uncordon" and seen.cordoned:
                 result = out.printable(f"has returned, and stays {_cordon(seen)}")
             output.line(changed if output.form is Format.NAME else f"{changed} {result}")
 
     for_each(nodes, mark)
+
+
+def _is_returning(seen: NodeView) -> bool:
+    return seen.maintenance is not None and seen.maintenance.stage in ("returning", "verifying")
 
 
 def _await_return(invocation: Invocation, answer: Response) -> Response:

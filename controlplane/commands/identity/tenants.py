@@ -31,7 +31,7 @@ from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.quota_limits import Quota
 from shared.records.federation import Cell
 from shared.records.identity import Tenant
-from shared.records.ledger_head import DELETED_TENANTS_MAX, LEDGER, LedgerHead
+from shared.records.ledger import DELETED_TENANTS_MAX, LEDGER, LedgerHead
 from shared.records.network.security_groups import SecurityGroup
 
 _WHAT = "tenants"

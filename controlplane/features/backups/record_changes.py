@@ -18,7 +18,7 @@ from shared.records.cluster import Cluster
 from shared.records.federation import Cell, Membership
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import ApiKey, LoginLink, Session, Totp
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from shared.records.network.routers import LoadBalancer
 from shared.records.node_hardware import NodeHardware
 from shared.records.policies import EventRule

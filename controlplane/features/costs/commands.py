@@ -14,8 +14,7 @@ from shared.derived.problems import NAMED_MAX
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import Node
 from shared.records.flavors import Flavor
-from shared.records.ledger import ONE_DAY
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, ONE_DAY, LedgerHead
 from shared.records.price_lists import PriceList, first_day_of, month_of
 
 

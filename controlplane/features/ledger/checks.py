@@ -9,8 +9,7 @@ from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context
 from controlplane.services.issue import Issue
 from controlplane.services.schemas.finding_views import FindingCode
-from shared.records.ledger import ONE_DAY, day_of
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, ONE_DAY, LedgerHead, day_of
 
 # A day may wait for seven more after its end.
 OPEN_TOO_LONG = timedelta(days=9)

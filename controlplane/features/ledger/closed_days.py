@@ -23,8 +23,17 @@ from controlplane.features.ledger.notes import Notes
 from controlplane.features.ledger.replay import ReplayedDay, Step, replay, unknown_after
 from controlplane.state.cluster_state import ClusterState
 from shared.errors import NovacronError, RecordUnreadable, Unavailable
-from shared.records.ledger import DAY_S, ONE_DAY, Closing, Note, Seen, day_of, days_from, start_of
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import (
+    DAY_S,
+    ONE_DAY,
+    Closing,
+    LedgerHead,
+    Note,
+    Seen,
+    day_of,
+    days_from,
+    start_of,
+)
 from shared.runtime.codec import unpack
 from shared.runtime.executor import Offload
 

@@ -10,8 +10,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from shared.errors import StateConflict
 from shared.model import Vm
-from shared.records.ledger import Closing, seconds_of
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, Closing, LedgerHead, seconds_of
 from shared.records.volumes import Volume
 
 # With as many labels as VMs may have, these still fit into one value of etcd.

@@ -36,9 +36,11 @@ from shared.errors import Unavailable
 from shared.parts.cluster.settings import LedgerSettings
 from shared.records.ledger import (
     DAY_S,
+    LEDGER,
     ONE_DAY,
     Day,
     Gap,
+    LedgerHead,
     Room,
     Seen,
     day_of,
@@ -47,7 +49,6 @@ from shared.records.ledger import (
     seconds_of,
     start_of,
 )
-from shared.records.ledger_head import LEDGER, LedgerHead
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
 

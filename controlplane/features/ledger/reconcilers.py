@@ -28,8 +28,16 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.telemetry.windows import Rates
 from shared.errors import Unavailable
 from shared.model import NodeState
-from shared.records.ledger import DAY_S, Closing, Gap, Seen, seconds_of, start_of
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import (
+    DAY_S,
+    LEDGER,
+    Closing,
+    Gap,
+    LedgerHead,
+    Seen,
+    seconds_of,
+    start_of,
+)
 
 log = logging.getLogger("controlplane.reconcilers.cluster.ledger")
 

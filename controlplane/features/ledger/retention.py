@@ -9,8 +9,7 @@ from functools import partial
 from controlplane.features.ledger.ledger import Ledger
 from controlplane.state.cluster_state import ClusterState
 from shared.errors import Unavailable
-from shared.records.ledger import days_from
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, LedgerHead, days_from
 from shared.runtime.clock import Clock
 
 # Ten years of 5,000 VMs are 800 MB to read.

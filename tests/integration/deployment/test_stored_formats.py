@@ -41,7 +41,7 @@ from shared.model import SCHEMA_LEVEL, Vm
 from shared.records.admission import JoinToken
 from shared.records.backups import BackupSeries
 from shared.records.identity import Preferences, Share
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, LedgerHead
 from shared.records.standbys import StandbySeries
 from shared.runtime.clock import SystemClock
 from shared.runtime.codec import unpack

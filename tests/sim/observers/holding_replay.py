@@ -15,8 +15,7 @@ from msgspec import Struct
 from shared.derived.snapshot_memory import memory_gib
 from shared.model import AttemptState, Node, NodeState, Record, Vm
 from shared.records.cluster import Cluster
-from shared.records.ledger import DAY_S, Gap, Holding, start_of
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import DAY_S, Gap, Holding, LedgerHead, start_of
 from shared.records.volumes import Volume
 
 NEVER = 2**62

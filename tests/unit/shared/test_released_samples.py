@@ -23,7 +23,6 @@ from shared.records import (
     history_entries,
     idempotency,
     ledger,
-    ledger_head,
     recommendations,
 )
 from shared.runtime.codec import unpack
@@ -57,7 +56,7 @@ MODULES = (
     history_entries,
     *(model, cluster, idempotency, coordination, deletion, guests),
     *(protocol, queries, telemetry, consoles, deleted, peer_messages),
-    *(ledger, ledger_head, recommendations, record_copies, record_copy),
+    *(ledger, recommendations, record_copies, record_copy),
     *{sys.modules[kind.__module__] for kind in RESOURCES},
 )
 KINDS = {type(sample).__name__: type(sample) for sample in SAMPLES}

@@ -6,8 +6,7 @@ from msgspec.structs import replace
 
 from controlplane.store import keys
 from controlplane.store.port import CommitGuard, Put
-from shared.records.ledger import DAY_S
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import DAY_S, LEDGER, LedgerHead
 from shared.runtime.codec import pack, unpack
 from tests.integration.replica_api import until
 

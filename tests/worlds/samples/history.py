@@ -14,7 +14,7 @@ from shared.parts.audit import ChainEnd, FieldChange
 from shared.parts.operation_spans import OperationSpans, RequestOrigin, StepRun
 from shared.records import coordination, ledger, webhooks
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from tests.worlds.samples.library import AT, PROBLEM, TRACE
 
 VM_ID = "vm-k3f9q2000000000000000000aa"

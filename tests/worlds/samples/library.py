@@ -63,12 +63,12 @@ from shared.records.recommendations import Dismissal, Dismissals
 from shared.records.sign_on import Directory, GroupRole, Guesses, IdentityProvider, LogOut
 from tests.worlds.samples.clouds import CLOUD, PRICE_LIST
 from tests.worlds.samples.imports import IMPORTS
+from tests.worlds.samples.maintenance import SHUTDOWN
 from tests.worlds.samples.routers import ROUTING
 from tests.worlds.samples.schedules import VM_SCHEDULE
 from tests.worlds.samples.standbys import SALVAGE, STANDBYS
 from tests.worlds.samples.tpm import TPM_RECORDS
 from tests.worlds.samples.vm_groups import VM_GROUP
-from tests.worlds.samples.watchdogs import POOL_LOSS, WATCHDOG
 
 TRACE = "4bf92f3577b34da6a3ce929d0e0e4736"
 AT = datetime(2026, 1, 2, 3, 4, 5, 678900, tzinfo=UTC)
@@ -512,8 +512,6 @@ NODE_FIELDS: dict[str, Any] = {
     ),
     "off": node_power.NodeOff(at=AT, by="user-1", proof=node_power.OffProof.PERSON),
     "power": NODE_POWER,
-    "watchdog": WATCHDOG,
-    "pool_loss": POOL_LOSS,
     "taints": (Taint(key="gpu", value="yes", effect=TaintEffect.AVOID),),
     "faults": (NodeFault(kind=NodeFaultKind.STARTS_NO_GUESTS, why="no memory", since=AT),),
     "standby_gib": {"fast": 5},
@@ -545,6 +543,7 @@ CLUSTER = Cluster(
     schema_level=1,
     created_at=AT,
     restored=RESTORED,
+    shutdown=SHUTDOWN,
     clock_doubt=ClockDoubt(since=AT, ahead_s=-300, witnesses=3),
     cpu=CpuSettings(model="x86-64-v3"),
     event_rules=EventRuleSettings(cordoned_max=2),

@@ -60,12 +60,14 @@ from tests.worlds.samples.library import (
     PROBLEM,
     TRACE,
 )
+from tests.worlds.samples.maintenance import MAINTENANCE, MARK
 from tests.worlds.samples.peers import PEERS
 from tests.worlds.samples.policies import POLICIES
 from tests.worlds.samples.recovery import RECOVERY
 from tests.worlds.samples.restores import RECORD_COPIES, SURVEY, UNRECORDED
 from tests.worlds.samples.spec import SPEC
 from tests.worlds.samples.vm import DESIRED, DISKS, REPORT, TERM, VM
+from tests.worlds.samples.watchdogs import POOL_LOSS, WATCHDOG
 
 INVENTORY = inventory.Inventory(
     cpus=64,
@@ -146,6 +148,9 @@ SAMPLES: tuple[Struct, ...] = (
     VM,
     *POLICIES,
     model.Node(
+        watchdog=WATCHDOG,
+        pool_loss=POOL_LOSS,
+        maintenance=MARK,
         acknowledged={"r00002": "3/boot-1"},
         id="node-k3f9q2000000000000000000bb",
         name="kvm1",
@@ -365,6 +370,7 @@ SAMPLES: tuple[Struct, ...] = (
     *FEDERATION,
     *PEERS,
     *RECOVERY,
+    *MAINTENANCE,
     CERTIFICATE,
     *BACKUPS,
     *DELETED,

@@ -10,8 +10,7 @@ from controlplane.features.ledger.times import LedgerTimes
 from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
 from shared.model import SCHEMA_LEVEL
-from shared.records.ledger import ONE_DAY, Day, seconds_of, start_of
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import ONE_DAY, Day, LedgerHead, seconds_of, start_of
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.components.clocks import BIRTH
 from tests.sim.components.process import adopt_by_context

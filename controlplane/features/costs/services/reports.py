@@ -19,8 +19,7 @@ from controlplane.services.scope import needs
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT
 from shared.records.identity import Tenant
-from shared.records.ledger import Day, seconds_of
-from shared.records.ledger_head import LEDGER, LedgerHead
+from shared.records.ledger import LEDGER, Day, LedgerHead, seconds_of
 from shared.records.price_lists import PriceList, ambiguity, first_day_of, month_of
 
 T = TypeVar("T")

@@ -16,8 +16,7 @@ from controlplane.ports.ledger import LedgerReader
 from controlplane.services.report_limiter import REPORTS_MAX, REPORTS_OF_ONE_MAX, ReportLimiter
 from shared.errors import Overloaded
 from shared.records.identity import Tenant
-from shared.records.ledger import Holding, NodeCapacity, PoolRoom, days_from
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import Holding, LedgerHead, NodeCapacity, PoolRoom, days_from
 from tests.worlds.cli.fake_api import problem, served
 from tests.worlds.cli.fixtures import cell
 from tests.worlds.cli.real_api import Person, RealApi

@@ -31,7 +31,7 @@ from shared.records.identity import (
 )
 from shared.records.images import Image
 from shared.records.imports import Import, ImportSource
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from shared.records.maintenance import MaintenanceRun
 from shared.records.network.routers import FloatingIp, LoadBalancer, ProtectedHosts, Router
 from shared.records.network.security_groups import SecurityGroup

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from shared.parts.inventory import DeviceFacts, PoolFacts
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import LedgerHead
 from tests.worlds.api.access_warnings import Team
 from tests.worlds.api.world import World, new_vm
 

@@ -16,8 +16,7 @@ from shared.derived.states import VmAction
 from shared.errors import Unavailable
 from shared.model import DiskSpec, ObservedPower
 from shared.records.history_entries import AuditRecord
-from shared.records.ledger import DAY_S, LedgerEntry
-from shared.records.ledger_head import LedgerHead
+from shared.records.ledger import DAY_S, LedgerEntry, LedgerHead
 from tests.source_tree import ROOT
 from tests.worlds.core.world import LEADER, USER
 from tests.worlds.features.ledger_world import HOUR, LedgerWorld, at, day

@@ -15,6 +15,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVms
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
+from controlplane.features.maintenance.commands.stages import StopGuests
 from controlplane.features.vm_groups.commands.groups import NoteProblem
 from shared.derived.states import VmAction
 from shared.errors import AutomationOnHold
@@ -41,6 +42,7 @@ from shared.records.vm_schedules import VmSchedule
 from shared.records.volumes import Volume
 from tests.worlds.core.world import BORN, LEADER, CoreWorld, no_check, spec
 from tests.worlds.samples.library import LIBRARY
+from tests.worlds.samples.maintenance import MARK
 from tests.worlds.samples.records import SAMPLES
 
 HOUR = timedelta(hours=1)
@@ -251,6 +253,9 @@ EXEMPT = {
         replace(MEMBER, deleting=True),
         (replace(AROUND[-1], deleting=True),),
         command=GROUP_STEP,
+    ),
+    "shutdown for an update": Change(
+        VM, a_vm(request=SHUTDOWN, request_number=1), command=StopGuests(node_id="n", seen=MARK)
     ),
     "purge for space": purge(PurgeCause.SPACE),
     "purge without files": purge(PurgeCause.EMPTY),
