@@ -14,7 +14,7 @@ from controlplane.cli.cluster.roll import supervisor
 from controlplane.cli.cluster.roll.saved import ShellCommand
 from controlplane.cli.cluster.roll.supervisor import boottime_s
 from controlplane.cli.cluster.roll.views import RUNS, progress_of
-from controlplane.cli.core.client import decode, path_of
+from controlplane.cli.core.client import ANSWER_TIMEOUT_S, decode, path_of
 from controlplane.cli.core.errors import CliError, Detached, Exit
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import printable
@@ -144,6 +144,8 @@ class RunTerminal:
                 path_of(RUNS, self._run.id, *(("actions", action) if action else ())),
                 body={"terminal": self._id, **body} if action else None,
                 base="",
+                # A replica that has lost its power must leave time to renew at another.
+                extra_timeout_s=-ANSWER_TIMEOUT_S * 2 / 3,
                 attempts=1,
             )
         return decode(answer.body, MaintenanceRunView)
