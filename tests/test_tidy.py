@@ -153,7 +153,8 @@ def test_functions_are_short(file: str) -> None:
         and function.end_lineno - function.lineno >= FUNCTION_LINES_MAX
     }
 
-    assert long == {}
+    # A method of the SDK has two lines for each field of its request.
+    assert long == {} or file.startswith(GENERATED_SDK)
 
 
 @for_every(CODE)

@@ -200,17 +200,6 @@ def reverts_disks(vm: Vm) -> bool:
     return vm.disks_before is not None and vm.disks_before.state == vm.disks
 
 
-def with_volume_files(vm: Vm) -> tuple[DiskFiles, ...]:
-    """Return the recorded files of a VM's disks, and those of every attached volume.
-
-    A node may create a missing volume only if it is not listed here.
-    """
-    recorded = {file.disk for file in vm.disks.files}
-    attached = {disk.name for disk in vm.spec.disks if disk.volume is not None}
-    made_of = files_of(vm.id, vm.spec, vm.disks)
-    return (*vm.disks.files, *(each for each in made_of if each.disk in attached - recorded))
-
-
 def disks_change(vm: Vm) -> bool:
     """Return whether the last change of a VM's disks is still to be made on its node.
 

@@ -48,7 +48,6 @@ from shared.derived.vm_properties import (
     present_origins,
     reverts_disks,
     unknown_node,
-    with_volume_files,
 )
 from shared.errors import (
     DiskMissing,
@@ -530,3 +529,14 @@ def disk_of(vm: Vm, name: str) -> DiskSpec:
 
 def _has(files: tuple[DiskFiles, ...], disk: str) -> bool:
     return any(file.disk == disk for file in files)
+
+
+def with_volume_files(vm: Vm) -> tuple[DiskFiles, ...]:
+    """Return the recorded files of a VM's disks, and those of every attached volume.
+
+    A node may create a missing volume only if it is not listed here.
+    """
+    recorded = {file.disk for file in vm.disks.files}
+    attached = {disk.name for disk in vm.spec.disks if disk.volume is not None}
+    made_of = files_of(vm.id, vm.spec, vm.disks)
+    return (*vm.disks.files, *(each for each in made_of if each.disk in attached - recorded))

@@ -30,7 +30,7 @@ from controlplane.services.schemas.node_views import (
     PowerView,
     WatchdogView,
 )
-from controlplane.services.schemas.requests import CordonOrder, NodeQuery, TaintKey
+from controlplane.services.schemas.requests import CordonOrder, NodeQuery
 from controlplane.services.schemas.rows import NodeRowList
 from controlplane.services.scope import find_node, needs, strangers
 from controlplane.services.selection import carries
@@ -40,11 +40,18 @@ from shared.model import Node
 from shared.parts import node_power
 from shared.parts.node_power import NodePower
 from shared.parts.taints import Taint
+from shared.text.names import Name
 
 Item = TypeVar("Item")
 
 # Nodes summed up before other tasks run: about 4 ms if each has 100 uncached VMs.
 NODES_STEP = 20
+
+
+class TaintKey(Struct, frozen=True, kw_only=True):
+    """The key of the taint to remove."""
+
+    key: Name
 
 
 class _Page(Struct, frozen=True):

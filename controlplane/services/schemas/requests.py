@@ -258,12 +258,6 @@ class CordonOrder(Struct, frozen=True, kw_only=True):
     hands_off: bool = False
 
 
-class TaintKey(Struct, frozen=True, kw_only=True):
-    """The key of the taint to remove."""
-
-    key: Name
-
-
 class NewPowerDevice(Struct, frozen=True, kw_only=True):
     """A device that can power off a node through one of Debian's fence agents.
 
