@@ -14,6 +14,7 @@ from shared.model import Node, Vm
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.records.cluster import Cluster
 
+SHUTDOWN_BAN = "the cluster is shut down until novacron cluster start"
 _OPEN_STAGES = (UpdateStage.CHECKING, UpdateStage.EVACUATING)
 
 
@@ -25,7 +26,7 @@ def is_shut_down(cluster: Cluster | None) -> bool:
 def start_ban(cluster: Cluster | None, node: Node, vm: Vm) -> str:
     """Return why a VM must not start on a node; empty if it may."""
     if is_shut_down(cluster):
-        return "the cluster is shut down until novacron cluster start"
+        return SHUTDOWN_BAN
     mark = node.maintenance
     if mark is None or mark.stage in _OPEN_STAGES:
         return ""

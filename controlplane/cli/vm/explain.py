@@ -56,7 +56,8 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         output.line(f"{seen.name} is {seen.status.phase}{where}{count}{policy}")
     if wait := start_order_wait(seen):
         output.line(f"{wait[0].upper()}{wait[1:]}")
-        output.line(f"To start it now: novacron vm start {name}")
+        if "cluster start" not in wait:
+            output.line(f"To start it now: novacron vm start {name}")
     if loss := seen.status.node_loss:
         output.line(f"{loss[0].upper()}{loss[1:]}")
     if (fault := seen.status.fault) is not None and fault.code in _BLOCKS_STARTS:

@@ -7,6 +7,7 @@ from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 
 from controlplane.features.maintenance.guests import unmanaged_domains
 from shared.derived.live_changes import has_open_attempt
+from shared.derived.maintenance import has_guest_on
 from shared.derived.vm_properties import (
     is_held_for_revert,
     is_job,
@@ -93,6 +94,9 @@ def concerns(
     for vm in vms:
         if vm.status.unproven is not None and vm.cloud is None:
             of_vms.append(f"VM {vm.name} may be running: its node is not known")
+        elif is_watched(vm) and (node := nodes.get(vm.status.node or "")):
+            if has_guest_on(vm, node) and not node.is_off:
+                of_vms.append(f"VM {vm.name} is running, and NovaCron only watches it")
         elif may_run_elsewhere(vm):
             of_vms.append(f"VM {vm.name} may still be running on a node that it has left")
         elif has_guest(vm) and vm.status.node not in connected:

@@ -11,8 +11,10 @@ from controlplane.commands.restored import is_recovering
 from controlplane.reconcilers.batching import submit_together
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.scheduler.start_order import Age, Entry, plan_order
-from shared.derived.maintenance import is_shut_down
+from shared.derived.maintenance import SHUTDOWN_BAN, is_shut_down
+from shared.derived.start_order import start_wait
 from shared.model import Node
+from shared.parts.live.start_order import StartStage
 
 
 class OrderStarts:
@@ -26,7 +28,9 @@ class OrderStarts:
 
     async def reconcile(self) -> None:
         state, clock = self._term.state, self._term.clock
-        if is_recovering(state.cluster()) or is_shut_down(state.cluster()):
+        if is_recovering(cluster := state.cluster()) or is_shut_down(cluster):
+            if cluster is not None and cluster.shutdown is not None and not cluster.shutdown.guests:
+                await self._note_shutdown()
             return  # No VM can start, so no delay may pass.
         known, self._origins = self._origins, {}
         now, now_s = clock.now(), clock.boottime_s()
@@ -49,6 +53,16 @@ class OrderStarts:
         commands = await self._term.offload(lambda: _plan(tenants.values(), now, age))
         self._origins[now] = now_s
         await submit_together(self._term.applier, commands)
+
+    async def _note_shutdown(self) -> None:
+        vms = (self._term.state.vms[id_].record for id_ in self._term.state.vm_ids_in_start_order())
+        notes = [
+            SetStartOrder(vm_id=vm.id, before=order, order=order, wait=SHUTDOWN_BAN)
+            for vm in vms
+            if (order := vm.status.start_order) and order.stage is StartStage.QUEUED
+            if start_wait(vm) != SHUTDOWN_BAN
+        ]
+        await submit_together(self._term.applier, notes)
 
     def _entry(self, vm_id: str) -> Entry:
         vm = self._term.state.vms[vm_id].record

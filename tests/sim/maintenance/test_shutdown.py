@@ -9,14 +9,21 @@ from typing import Any
 import pytest
 
 from agent.simulated.guest import SimulatedDomain
+from controlplane.commands.expiry import ExpiryOrder
 from controlplane.features.maintenance import services
 from controlplane.features.maintenance.commands.runs import StartRun
 from controlplane.features.maintenance.schemas import ClusterShutdownOrder, ClusterStartOrder
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.vm.vms import act_on_vm, create_vm
+from shared.derived.start_order import start_wait
 from shared.derived.states import VmAction
 from shared.model import BootSpec, DiskSpec, ObservedPower, OperationState, Power, Vm, VmSpec
-from shared.parts.cluster.maintenance import ClusterShutdown, ShutdownState, UpdateStage
+from shared.parts.cluster.maintenance import (
+    POWER_OFF_S,
+    ClusterShutdown,
+    ShutdownState,
+    UpdateStage,
+)
 from shared.parts.spec_parts import HaSpec
 from shared.records.maintenance import MaintenanceRun, RunNode, RunOptions, RunState
 from tests.sim.bench import ADMIN, Bench
@@ -38,10 +45,11 @@ class Site:
     def __init__(self, bench: Bench) -> None:
         self.bench, self.cluster = bench, bench.cluster
 
-    async def create(self, name: str, disks: Any = LOCAL, **ha: Any) -> None:
+    async def create(self, name: str, disks: Any = LOCAL, expiry: Any = None, **ha: Any) -> None:
         boot = BootSpec(kernel="tiny-kernel")
         spec = VmSpec(vcpus=1, memory_mib=256, boot=boot, disks=disks, ha=HaSpec(**ha))
-        operation = await create_vm(self.cluster.context(), ADMIN, NewVm(name=name, spec=spec))
+        body = NewVm(name=name, spec=spec, expiry=expiry)
+        operation = await create_vm(self.cluster.context(), ADMIN, body)
         assert (await self.bench.ended(operation)).state is OperationState.SUCCEEDED
         await asyncio.sleep(1.5)  # A guest notices its power button once it has booted.
 
@@ -147,8 +155,10 @@ def test_guests_end_in_reverse_order_and_return_in_order_after_a_power_cut() -> 
         await site.cut_power()
         await asyncio.sleep(20)
         assert not site.guests()
+        assert "novacron cluster start" in start_wait(site.vm("web"))
         await site.start()
         await site.until_running("db")
+        assert "guest agent of db" in start_wait(site.vm("web"))
         await site.until_running("db", "app", "web")
         await site.bench.settled()
 
@@ -402,3 +412,50 @@ def test_vm_group_keeps_its_members() -> None:
         await bench.until_exactly(*names)
 
     play(story, GroupBench)
+
+
+@pytest.mark.long
+def test_booting_guest_shuts_down_cleanly_and_a_job_runs_again() -> None:
+    async def story(site: Site) -> None:
+        await site.create("job", expiry=ExpiryOrder(once=True))
+        await site.create("web")
+        await site.act("web", VmAction.STOP)
+        await site.act("web", VmAction.START)
+        began_s = now_s()
+
+        await site.begin_shutdown(40)
+
+        await site.until_running("job")
+        assert now_s() - began_s < 20
+        await site.until_over()
+        assert now_s() - began_s >= 40
+        assert site.vm("web").status.power_seen is ObservedPower.SHUT_OFF
+        await site.cut_power()
+        await site.start()
+        await site.until_running("job", "web")
+        assert site.vm("job").expiry.expired_at is None
+
+    play(story)
+
+
+@pytest.mark.long
+def test_hung_libvirt_delays_nothing_beyond_the_deadline() -> None:
+    async def story(site: Site) -> None:
+        await site.create("web")
+        libvirtd = site.cluster.nodes[site.bench.places()["web"]].libvirtd
+        libvirtd.hang()
+        began_s = now_s()
+
+        await site.begin_shutdown(20)
+
+        over = await site.until_over()
+        assert now_s() - began_s < 20 + POWER_OFF_S + 3
+        assert (over.state, over.concerns) == (
+            ShutdownState.INCOMPLETE,
+            ("VM web is still running",),
+        )
+        libvirtd.go_on()
+        await site.bench.until(lambda: site.shutdown().state is ShutdownState.DOWN)
+        assert not site.guests()
+
+    play(story)

@@ -82,16 +82,16 @@ class ShutDown:
         vms, left_s = [stored.record for stored in self._state.vms.values()], self._left_s()
         is_late = asyncio.get_running_loop().time() > self._end_s + POWER_OFF_S
 
-        def plan() -> tuple[int, list[Vm], tuple[str, ...]]:
+        def plan() -> tuple[int, list[Vm], bool, tuple[str, ...]]:
             guests = [vm for vm in vms if vm.status.node in connected and has_guest(vm)]
             due = islice(due_guests(guests, shutdown.deadline_s, left_s), STOPS_PER_PASS)
-            return len(guests), list(due), concerns(nodes, vms, connected, is_late=is_late)
+            leftovers = (left for vm in vms for left in vm.status.leftovers)
+            is_cleaning = any(left.node in connected and not left.empty for left in leftovers)
+            found = concerns(nodes, vms, connected, is_late=is_late)
+            return len(guests), list(due), is_cleaning, found
 
-        guests, due, found = await self._term.offload(plan)
+        guests, due, is_cleaning, found = await self._term.offload(plan)
         is_armed = not all(is_disarmed(nodes[node_id]) for node_id in connected)
-        is_cleaning = any(
-            left.node in connected and not left.empty for vm in vms for left in vm.status.leftovers
-        )
         state = ShutdownState.INCOMPLETE if found else ShutdownState.DOWN
         if (guests or is_armed or is_cleaning or is_unsettled) and not is_late:
             state = ShutdownState.STOPPING

@@ -50,12 +50,12 @@ FIRST_RESULTS = {
     "error codes": "problems",
     "host updates": "hosts",
     "reboot node": "hosts",
-    "shut down cluster": "hosts",
+    "shut down cluster": "cluster-shutdown",
     "change ip of node": "hosts",
     "guest agent": "use-vms",
     "convert to template": "use-vms",
     "trim discard": "storage",
-    "start order": "hosts",
+    "start order": "node-loss",
 }
 
 
