@@ -1,7 +1,8 @@
 """Builds a guest without an operating system that keeps rewriting and verifying 4 MiB of memory.
 
 It is a multiboot kernel, so it also runs where nested KVM is too slow for Linux. After each pass it
-prints ``ok``, or ``corrupt`` for ever once a word was not as it had left it.
+prints ``ok``, or ``corrupt`` for ever once a word was not as it had left it. It dirties at
+most 40 MiB/s at 2.5 GHz: at full speed, it would outrun a slow link under any throttle.
 """
 
 from __future__ import annotations
@@ -30,6 +31,13 @@ word:
 write:
     inc %eax
     mov %eax, (%edi)
+    rdtsc
+    mov %eax, %ebp
+pace:
+    rdtsc
+    sub %ebp, %eax
+    cmp $65536, %eax
+    jb pace
     add $1024, %edi
     cmp $0x1400000, %edi
     jb word
