@@ -691,8 +691,8 @@ class VmsResource(Resource):
         ``with_group``: VMs that must run together with this one move, too, as far as that is
         needed. Their migrations have the returned operation as their parent. Only for a stopped
         VM: ``mib_per_s`` limits the copy of its disks, 0 for no limit; ``compress`` compresses
-        them on the network. For a busy guest under KVM: ``auto_converge`` lets QEMU throttle
-        it; ``max_downtime_ms`` replaces the VM's limit for this migration.
+        them on the network. Only under KVM: ``auto_converge`` lets QEMU throttle a busy guest;
+        ``max_downtime_ms`` replaces the VM's limit for this migration.
 
         ``POST /api/v1/vms/{vm}/actions/migrate``
         """
@@ -728,8 +728,8 @@ class VmsResource(Resource):
         ``with_group``: VMs that must run together with this one move, too, as far as that is
         needed. Their migrations have the returned operation as their parent. Only for a stopped
         VM: ``mib_per_s`` limits the copy of its disks, 0 for no limit; ``compress`` compresses
-        them on the network. For a busy guest under KVM: ``auto_converge`` lets QEMU throttle
-        it; ``max_downtime_ms`` replaces the VM's limit for this migration.
+        them on the network. Only under KVM: ``auto_converge`` lets QEMU throttle a busy guest;
+        ``max_downtime_ms`` replaces the VM's limit for this migration.
 
         ``POST /api/v1/vms/{vm}/actions/migrate``
         """

@@ -218,10 +218,8 @@ class MigrateOrder(Struct, frozen=True, kw_only=True):
     Their migrations have the returned operation as their parent.
 
     Only for a stopped VM: ``mib_per_s`` limits the copy of its disks, 0 for no limit; ``compress``
-    compresses them on the network.
-
-    For a busy guest under KVM: ``auto_converge`` lets QEMU throttle it; ``max_downtime_ms``
-    replaces the VM's limit for this migration.
+    compresses them on the network. Only under KVM: ``auto_converge`` lets QEMU throttle a busy
+    guest; ``max_downtime_ms`` replaces the VM's limit for this migration.
     """
 
     destination: Reference | None = None
@@ -234,7 +232,6 @@ class MigrateOrder(Struct, frozen=True, kw_only=True):
 
 class DrainOrder(Struct, frozen=True, kw_only=True):
     """``skip``: VMs, by id or name, that stay on the node; it is then not empty after the drain.
-
     ``auto_converge`` and ``max_downtime_ms`` apply to each migration, as in the request for one VM.
     """
 
