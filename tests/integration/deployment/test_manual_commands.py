@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -14,6 +15,7 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
+from agent.simulated.guest import BOOT_S
 from controlplane.features.backups import simulated_sources
 from standalone.demo.topics import clouds
 from standalone.simulated_source import VCENTER_URL
@@ -146,17 +148,17 @@ def test_running_vms_start_again_after_a_shutdown_of_all_nodes(reader: Reader) -
         options = f"--flavor small --image debian-13 --disk root=10@{pool}"
         reader.run("vm", "create", name, *options.split())
     reader.run("vm", "stop", "off")
-    section = text("docs/hosts.md").split("# Shut down and start the whole cluster\n")[1]
-    cordon, uncordon, *_ = (words[1:] for words in commands_in_blocks(section))
+    _, shutdown, start, *_ = (words[1:] for words in GUIDES["cluster-shutdown"])
 
     def state() -> list[tuple[str, int]]:
         statuses = (reader.get(f"vms/{name}")["status"] for name in ("local", "shared", "off"))
         return [(status["phase"], status["generation"]) for status in statuses]
 
-    reader.run(*cordon)
+    time.sleep(BOOT_S)  # Or the guests miss their power button, and get it again 10 s later.
+    reader.run(*shutdown, "--yes")
     reader.power_off("n1", "n2", "n3")
     reader.power_on("n1", "n2", "n3")
-    reader.run(*uncordon)
+    reader.run(*start)
     reader.wait_for(lambda: state() == [("Running", 2), ("Running", 2), ("Stopped", 1)])
 
 

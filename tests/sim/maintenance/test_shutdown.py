@@ -10,6 +10,7 @@ import pytest
 
 from agent.simulated.guest import SimulatedDomain
 from controlplane.commands.expiry import ExpiryOrder
+from controlplane.features.backups.services.backup_requests import backup_command
 from controlplane.features.maintenance import services
 from controlplane.features.maintenance.commands.runs import StartRun
 from controlplane.features.maintenance.schemas import ClusterShutdownOrder, ClusterStartOrder
@@ -31,6 +32,7 @@ from tests.sim.components.power import GivePower
 from tests.sim.components.process import adopt_by_context
 from tests.sim.disaster import Disaster
 from tests.sim.group_bench import GroupBench
+from tests.sim.kept_backups import TARGET, keep_backup, write
 from tests.sim.virtual_loop import run_virtual
 from tests.sim.watchdog.harness import BY, WatchdogBench
 from tests.worlds.sim.node_loss import SHARED, confirm, until_silent
@@ -459,3 +461,28 @@ def test_hung_libvirt_delays_nothing_beyond_the_deadline() -> None:
         assert not site.guests()
 
     play(story)
+
+
+@pytest.mark.long
+def test_open_backup_does_not_delay_the_shutdown() -> None:
+    async def story(site: Site) -> None:
+        await site.create("web")
+        vm = site.vm("web")
+        await keep_backup(site.cluster, vm, {"root": {1: 10}})
+        write(site.cluster.nodes[site.bench.places()["web"]], vm, dict.fromkeys(range(500), 1))
+        await site.cluster.context().execute(
+            backup_command(site.cluster.context().state, vm, TARGET.name, BY)
+        )
+        began_s = now_s()
+
+        await site.begin_shutdown()
+
+        await site.bench.until(lambda: site.vm("web").status.held_generation, look_s=0.01)
+        assert site.vm("web").status.backup is not None
+        assert (await site.until_over()).state is ShutdownState.DOWN
+        assert now_s() - began_s < 20
+        await site.cut_power()
+        await site.start()
+        await site.until_running("web")
+
+    play(story, backups=True)
