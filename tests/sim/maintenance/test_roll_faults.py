@@ -14,11 +14,13 @@ from msgspec.structs import replace
 from controlplane.commands.node.maintenance import UNVERIFIED
 from controlplane.features.maintenance.commands.runs import is_in_doubt
 from controlplane.features.maintenance.steps import STEP_DOWNS_MAX
+from controlplane.services.node.nodes import remove_node
 from shared.errors import StateConflict
 from shared.model import Power
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.parts.machines import MachineIdentity
 from shared.records.maintenance import LEASE_S, NodeOutcome, RunState
+from tests.sim.bench import ADMIN
 from tests.sim.components.etcd_link import EtcdLink
 from tests.sim.components.node import SimNode
 from tests.sim.components.power import GivePower
@@ -200,6 +202,18 @@ def test_node_that_never_returns_is_not_fenced_and_can_be_given_up() -> None:
         await bench.cordon(ONE, cordoned=False)
         assert not bench.run.is_active
         assert bench.outcomes() == [NodeOutcome.UNVERIFIED, PENDING, PENDING]
+
+    play(story)
+
+
+def test_node_that_is_removed_during_its_update_does_not_hold_the_run() -> None:
+    async def story(bench: RollBench) -> None:
+        bench.updates.stays_down.add(TWO)
+        await bench.roll(TWO, THREE)
+        await bench.sees(lambda: bench.node(TWO).unreachable_since)
+        await remove_node(bench.cluster.context(), ADMIN, TWO)
+        await bench.sees(lambda: not bench.run.is_active)
+        assert bench.outcomes() == [NodeOutcome.SKIPPED, UPDATED]
 
     play(story)
 

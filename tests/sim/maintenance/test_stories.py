@@ -193,6 +193,19 @@ def test_pinned_guest_that_starts_during_the_drain_is_shut_down_too() -> None:
 
 
 @long
+def test_guest_that_is_paused_on_a_closed_node_ends_the_turn() -> None:
+    async def story(bench: RollBench) -> None:
+        await bench.roll(ONE, has_check=True)
+        await bench.reaches(UpdateStage.READY)
+        await act_on_vm(bench.cluster.context(), ADMIN, "local", VmAction.PAUSE)
+        await bench.ends(RunState.STOPPED)
+        assert "a paused guest cannot shut down" in bench.run.nodes[0].detail
+        assert (bench.count("vm.stopping_for_maintenance"), bench.closed_nodes()) == (0, [])
+
+    play(story)
+
+
+@long
 @pytest.mark.parametrize("stage", [UpdateStage.CHECKING, UpdateStage.READY])
 def test_failed_check_before_the_update_shuts_no_guest_down(stage: UpdateStage) -> None:
     async def story(bench: RollBench) -> None:

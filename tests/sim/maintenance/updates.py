@@ -1,4 +1,4 @@
-"""What update commands do to simulated machines, and the invariants of rolling updates."""
+"""Plays update commands on simulated machines, and has the invariants of rolling updates."""
 
 from __future__ import annotations
 

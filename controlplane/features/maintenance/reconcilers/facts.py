@@ -214,8 +214,7 @@ class NodeFacts:
 def _blockers(node: Node, mark: NodeMaintenance, guests: list[Vm], fates: Fates) -> Iterator[str]:
     for vm in guests:
         fate, why = fates.get(vm.id, (Fate.MIGRATE, ""))
-        # A VM may have become a job since it was chosen to be shut down.
-        if fate is Fate.BLOCK or (fate is Fate.WAIT and vm.id in mark.stops):
+        if fate is Fate.BLOCK:
             yield f"{vm.name}: {why}"
     yield from (f"the unmanaged domain {name} is running" for name in unmanaged_domains(node))
     if mark.cordon_reason is not None and not node.cordoned:
