@@ -1,4 +1,4 @@
-"""What becomes of a node's guests, when they may start, and what a node must have again."""
+"""Tests the fate of guests, the ban on starts, and the health that a node must have again."""
 
 from __future__ import annotations
 
