@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 import shlex
-import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -15,7 +14,6 @@ import pytest
 from cryptography.hazmat.primitives.asymmetric.ed25519 import Ed25519PrivateKey
 from cryptography.hazmat.primitives.serialization import Encoding, PublicFormat
 
-from agent.simulated.guest import BOOT_S
 from controlplane.features.backups import simulated_sources
 from standalone.demo.topics import clouds
 from standalone.simulated_source import VCENTER_URL
@@ -154,7 +152,6 @@ def test_running_vms_start_again_after_a_shutdown_of_all_nodes(reader: Reader) -
         statuses = (reader.get(f"vms/{name}")["status"] for name in ("local", "shared", "off"))
         return [(status["phase"], status["generation"]) for status in statuses]
 
-    time.sleep(BOOT_S)  # Or the guests miss their power button, and get it again 10 s later.
     reader.run(*shutdown, "--yes")
     reader.power_off("n1", "n2", "n3")
     reader.power_on("n1", "n2", "n3")

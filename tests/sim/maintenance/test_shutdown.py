@@ -10,6 +10,7 @@ import pytest
 
 from agent.simulated.guest import SimulatedDomain
 from controlplane.commands.expiry import ExpiryOrder
+from controlplane.commands.node.fencing import FENCE
 from controlplane.features.backups.services.backup_requests import backup_command
 from controlplane.features.maintenance import services
 from controlplane.features.maintenance.commands.runs import StartRun
@@ -235,10 +236,13 @@ def test_start_neither_waits_for_a_booting_node_nor_fences_it() -> None:
             f"node {home}: it is unreachable, and 1 guest may still be running there",
         )
         await asyncio.sleep(150)
-        assert not bench.record(home).is_off
+        replay = bench.judge.replay
+        assert FENCE not in {
+            op.kind for op in (*replay.operations.values(), *replay.finished.values())
+        }
         await site.start()
         await asyncio.sleep(800)
-        assert not bench.record(home).is_off
+        assert "node.switching_off" not in {event.kind for event in bench.events}
         assert not [event for event in bench.events if event.kind.startswith("alert.")]
         await site.until_running("web")
         assert "node.switching_off" in {event.kind for event in bench.events}
