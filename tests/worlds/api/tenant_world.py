@@ -124,6 +124,9 @@ def _recovery_plan(world: World, name: str, tenant: str) -> str:
     return world.apply(CreateRecoveryPlan(plan=plan, by=SYSTEM))
 
 
+_REBALANCE = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
+
+
 def _maintenance_run(world: World) -> str:
     """Return a run that has stopped, and so holds up nothing."""
     run = MaintenanceRun(
@@ -416,13 +419,12 @@ class Cluster:
         for tenant in self.tenants.values():
             world.apply(SetRole(account_id=somebody, tenant=tenant, role=Role.VIEWER, by=SYSTEM))
         plan = BackupPlan(id="", name="all", created_at=BORN, targets=(TARGET.id,))
-        rebalance = RequestRebalance(order=RebalanceOrder(), steps=("plan",), by=SYSTEM)
         return {
             **add_cloud(world),
             **add_rules(world, self.ids["red"]["vm"]),
             "cell": "rome",
             "peer": _peer(world),
-            "rebalance": world.apply(rebalance),
+            "rebalance": world.apply(_REBALANCE),
             "maintenance_run": _maintenance_run(world),
             "selftest": world.apply(_selftest()),
             "vault": VAULT.id,

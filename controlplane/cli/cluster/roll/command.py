@@ -112,7 +112,7 @@ def next_time(text: str, now: datetime) -> str:
 
 
 def _commands(options: Options, earlier: Commands) -> Commands:
-    named = [name for name in ("run", "check") if name in options]
+    named: list[str] = [name for name in ("run", "check") if name in options]
     commands = {**earlier, **{name: ShellCommand(options[name], str(Path.cwd())) for name in named}}
     if commands and "no_wait" in options:
         raise click.UsageError("--no-wait is impossible: --run and --check run in this terminal")

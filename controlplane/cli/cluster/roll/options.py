@@ -58,7 +58,7 @@ _SECONDS = Whole(1, "seconds")
 @yes_option
 @output_option
 @pass_invocation
-def roll(invocation: Invocation, form: str | None, **options: Any) -> None:
+def roll(invocation: Invocation, /, form: str | None, **options: Any) -> None:
     """Update nodes one after another while their guests run (a rolling update).
 
     Each node is cordoned, evacuated, updated, checked and uncordoned. --run and --check run on this

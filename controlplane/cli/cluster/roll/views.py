@@ -86,5 +86,5 @@ def show_plan(output: Output, answer: Response, *, lists_moves: bool = True) -> 
         output.line(printable(line))
 
 
-def _size(gib: float) -> str:
-    return out.size(round(gib * GIB))
+def _size(gib: float | None) -> str:
+    return out.size(round((gib or 0) * GIB))
