@@ -11,7 +11,7 @@ import asyncio
 import random
 import tempfile
 import uuid
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Coroutine, Mapping
 from pathlib import Path
 
 import msgspec
@@ -106,6 +106,7 @@ class ClusterSetup(Struct, frozen=True, kw_only=True):
 
     The cell id and the API's port are random unless they are set. ``adapters`` override the
     features' ports. ``populate`` runs once all nodes are ready, before the cluster counts as ready.
+    ``tasks`` run as long as the cluster.
     """
 
     nodes: tuple[SimulatedNode, ...]
@@ -115,6 +116,7 @@ class ClusterSetup(Struct, frozen=True, kw_only=True):
     power: PowerSwitch = NoPowerDevices()
     adapters: Ports = Ports()
     populate: Callable[[SimulatedCluster], Awaitable[None]] | None = None
+    tasks: tuple[Callable[[SimulatedCluster], Coroutine[None, None, None]], ...] = ()
 
 
 async def serve(stop: asyncio.Event, ready: Ready, plugs: Mapping[str, Plug] | None = None) -> None:
@@ -243,7 +245,8 @@ class SimulatedCluster:
 
     async def run(self) -> None:
         nodes = map(self._run_node, self._setup.nodes)
-        await until_one_ends(self.control_plane.run(), self._api.run(), *nodes)
+        tasks = (task(self) for task in self._setup.tasks)
+        await until_one_ends(self.control_plane.run(), self._api.run(), *nodes, *tasks)
 
     async def _run_node(self, node: SimulatedNode) -> None:
         # An agent that finds no leader backs off for up to a second.

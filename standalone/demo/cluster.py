@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import partial
+
 from controlplane.features.clouds.port import Providers
 from controlplane.features.clouds.simulated import SimulatedCloud
 from controlplane.features.ledger.times import LedgerTimes
@@ -26,6 +28,7 @@ from standalone.demo.topics import (
     schedules,
     storage,
     tenants,
+    updates,
     vm_groups,
     vms,
     watchdogs,
@@ -43,6 +46,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
     provider = SimulatedCloud()
     steps = (
         *watchdogs.STEPS,
+        *updates.STEPS,
         *nodes.STEPS,
         *tenants.steps(password),
         *networks.STEPS,
@@ -79,4 +83,5 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         power=nodes.SimulatedPower(machines),
         adapters=adapters,
         populate=populate,
+        tasks=(partial(updates.reboot_updated, machines),),
     )

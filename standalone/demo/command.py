@@ -37,6 +37,7 @@ from standalone.demo.cluster import CELL, sample_setup
 from standalone.demo.topics.federation import ADMIN, MIGRATE, with_member_cell
 from standalone.demo.topics.saved_views import PREFERENCES
 from standalone.demo.topics.tenants import MEMBER
+from standalone.demo.topics.updates import ROLL
 from standalone.ports import in_use
 from standalone.simulated import Login, serve_cluster
 from standalone.simulated_up import context_of, stop_on_signal
@@ -54,6 +55,7 @@ COMMANDS = (
     "novacron template create web --from-vm web-1 --clean",
     "novacron vm export web-1 web-1.ova",
     MIGRATE,
+    ROLL,
     "novacron forecast",
 )
 WELCOME = """\

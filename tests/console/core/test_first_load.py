@@ -13,8 +13,9 @@ from tests.console.served_world import ServedWorld
 
 SIZE_MAX = 120 * KIB
 REQUESTS_MAX = 40
-# The page is usable without the map's code, styles and rows, and the graphs that follow them.
-AFTER_FIRST_PAINT = re.compile(r"/(overview/map|parts/styles)\.js$|\?view=row")
+# The page is usable without the map's code, styles and rows, the graphs that follow them, and the
+# cluster's state for the banner of a shutdown.
+AFTER_FIRST_PAINT = re.compile(r"/(overview/map|parts/styles)\.js$|\?view=row|/v1/cluster$")
 REST_SIZE_MAX = 90 * KIB
 REST_REQUESTS_MAX = 35
 # Each is loaded only where it is seen.

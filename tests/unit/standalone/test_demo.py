@@ -82,6 +82,8 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
         check_schedules(demo)
         check_live_changes(demo)
         check_watchdogs(demo)
+        assert [run["state"] for run in get(demo, "maintenance-runs")["items"]] == ["succeeded"]
+        assert needing_reboot(demo) == {"n2", "n4"}
         check_member_cell(demo)
         check_peer(demo)
         check_restored_source(demo)
@@ -116,6 +118,10 @@ def check_live_changes(demo: Demo) -> None:
     ksm = get(demo, "nodes/n1/ksm")
     assert (ksm["running"], ksm["still_mergeable"]) == (True, [])
     assert get(demo, "vms/erp")["status"]["node_name"] in ("n1", "n3")
+
+
+def needing_reboot(demo: Demo) -> set[str]:
+    return {node["name"] for node in get(demo, "nodes")["items"] if node["needs_reboot"]}
 
 
 def check_watchdogs(demo: Demo) -> None:
@@ -243,6 +249,7 @@ def test_the_printed_commands_work_beside_a_real_login(tmp_path: Path) -> None:
         assert demo.api.get("vms/web-2").is_success
         assert get(demo, "images/web-root")["from_vm"]["cleaned"]
         assert (tmp_path / "web-1.ova").is_file()
+        assert needing_reboot(demo) == set()
         (migration,) = get(demo, "operations?kind=vm.peer_migrate")["items"]
         assert get(demo, f"vms/{migration['target']}")["status"]["addresses"][0] == "10.8.0.50"
         check_recovery_plan(demo)

@@ -75,6 +75,12 @@ const GROUPS = {
       tabs: [
         ["", "High availability and fencing", "nodes:read", "ha,failover,ipmi,stonith,watchdog"],
         ["", "Maintenance mode", "nodes:read", "drain,cordon,evacuate"],
+        [
+          "updates",
+          "Node updates",
+          "nodes:read",
+          "patch,kernel,reboot,remediation,lifecycle manager",
+        ],
       ],
     }),
     entry("/storage", "Storage", "disk", "d", "volumes:read", "storage", {
@@ -217,7 +223,7 @@ const GROUPS = {
       load: () => import("./pages/cluster.js"),
       terms: "datacenter,vcenter",
       tabs: [
-        ["", "Control plane", "cluster:read", "replicas,etcd,leader,quorum"],
+        ["", "Control plane", "cluster:read", "replicas,etcd,leader,quorum,ups"],
         ["joining", "Node enrolment", "cluster:read", "join tokens,approve,add node"],
         ["settings", "Settings", "cluster:read", "configuration,options,cpu model,evc,tls"],
         ["upkeep", "Backup and upgrade", "cluster:read", "updates"],
@@ -261,6 +267,7 @@ export const MANUAL_BY_TAB = {
   snapshots: "use-vms#snapshots",
   standby: "standbys",
   storage: "storage",
+  updates: "maintenance#rolling-updates",
   upkeep: "upgrade",
   volume: "use-vms#disks-and-volumes",
 };

@@ -7,10 +7,11 @@ import { now } from "./core/clock.js";
 import { time } from "./core/format.js";
 import { useKeys } from "./core/keys.js";
 import { loadPreferences, savedViews } from "./core/prefs.js";
+import { useRead } from "./core/read.js";
 import { completeAddress, go, isAmbiguous, openCell, place } from "./core/router.js";
 import { findMe, isSuspended, may, me, refusedScope } from "./core/session.js";
 import { forgetAll, tableOf, tables } from "./core/store.js";
-import { connection, follow, heardAt, isEnded } from "./core/stream.js";
+import { connection, events, follow, heardAt, isEnded } from "./core/stream.js";
 import { MANUAL_BY_TAB, pageAt, roleWith, SECTIONS } from "./pages.js";
 import { Button } from "./parts/button.js";
 import { Icon, Logo } from "./parts/icon.js";
@@ -141,6 +142,7 @@ function Shell() {
       "main",
       { id: "page", tabIndex: -1 },
       h(Lost, {}),
+      may("cluster:read") && h(Shutdown, {}),
       h(Notices, {}),
       found
         ? h(ManualPage.Provider, { value: manualOf(found.page.section) }, content)
@@ -262,6 +264,14 @@ function Lost() {
       ),
     waiting.value && h(Band, { key: "waiting", look: "info" }, waiting.value),
   ];
+}
+
+/** A band while the whole cluster is shut down. */
+function Shutdown() {
+  const news = events.value.find((event) => event.object_kind === "cluster");
+  const { data, reload } = useRead("/cluster", [news?.seq]);
+  const load = () => import("./actions/shutdown.js");
+  return data?.shutdown && h(Lazy, { load, values: { shutdown: data.shutdown, reload } });
 }
 
 async function openPalette() {

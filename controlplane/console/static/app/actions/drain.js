@@ -42,7 +42,12 @@ export function DrainDialog({ node, close }) {
   const props = { node, reason, setReason, close, onStart: setStarted };
   return h(
     Dialog,
-    { title: `Drain ${node.name} for maintenance`, onClose: close, wide: true, isQuestion: step > 0 },
+    {
+      title: `Drain ${node.name} for maintenance`,
+      onClose: close,
+      wide: true,
+      isQuestion: step > 0,
+    },
     h(
       "ol",
       { class: "drain-steps", "aria-label": "Steps" },

@@ -143,16 +143,26 @@ export function nodeActions(node) {
   const isReady = node.state === "ready";
   const notSilent = isReady ? "the node is online" : isOff(node) ? "the node is already off" : "";
   const vms = node.allocated.vms;
+  const inRun = node.maintenance ? "the node is being updated: wait, or cancel the run" : "";
+  const isReleased = ["updating", "returning", "verifying", "failed"].includes(
+    node.maintenance?.stage ?? "",
+  );
   return [
     {
       id: "drain",
       label: "Drain (maintenance)…",
       icon: "move",
-      not: not || (isReady ? "" : "the node is unreachable, so its VMs cannot migrate"),
+      not: not || inRun || (isReady ? "" : "the node is unreachable, so its VMs cannot migrate"),
       run: () => drain(node),
     },
     node.cordoned
-      ? { id: "uncordon", label: "Uncordon", icon: "check", not, run: () => uncordon(node) }
+      ? {
+          id: "uncordon",
+          label: "Uncordon",
+          icon: "check",
+          not: not || (isReleased ? "" : inRun),
+          run: () => uncordon(node),
+        }
       : { id: "cordon", label: "Cordon (no new VMs)…", icon: "lock", not, run: () => cordon(node) },
     {
       id: "confirm-off",

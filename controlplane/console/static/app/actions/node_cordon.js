@@ -5,7 +5,7 @@ import { newKey, send } from "../core/api.js";
 import { Button } from "../parts/button.js";
 import { CheckField, TextField } from "../parts/fields.js";
 import { attempt } from "../parts/notices.js";
-import { Dialog } from "../parts/overlay.js";
+import { ask, Dialog } from "../parts/overlay.js";
 import { ProblemBand } from "../parts/page.js";
 import { disarmed } from "./watchdog.js";
 
@@ -15,7 +15,14 @@ import { disarmed } from "./watchdog.js";
 export function uncordon(node) {
   const path = `/nodes/${node.id}/actions/uncordon`;
   const key = newKey();
-  return attempt(`Uncordon ${node.name}`, () => send("POST", path, {}, { key }));
+  const run = () => send("POST", path, {}, { key });
+  if (!node.maintenance) return attempt(`Uncordon ${node.name}`, run);
+  const { stage, detail } = node.maintenance;
+  const text =
+    stage === "updating"
+      ? "Confirm only when its update and reboot are over. It is uncordoned once it is healthy."
+      : `Its update is not proven complete (${detail || stage}). VMs may start on it anyway.`;
+  return ask({ title: `Return ${node.name} to service?`, text, verb: "Return the node", run });
 }
 
 /** @param {{node: NodeRow, close: () => void}} props */

@@ -93,6 +93,7 @@ export const LINKS = {
   "tenant-network": "/networks/{name}",
   "peer": "/cluster?tab=peers",
   "recovery-plan": "/standbys?tab=recovery",
+  "maintenance-run": "/nodes?tab=updates",
 };
 
 /** @type {Record<string, [phrase: string, cause?: string]>} */

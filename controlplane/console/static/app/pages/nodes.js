@@ -15,9 +15,9 @@ import { inHealthScope } from "../parts/events.js";
 import { grid, ListTools, sorted } from "../parts/grid.js";
 import { Icon } from "../parts/icon.js";
 import { openMenu } from "../parts/overlay.js";
-import { Empty, Facts, Loading, Meter, PageHead, ProblemBand } from "../parts/page.js";
+import { Empty, Facts, Lazy, Loading, Meter, PageHead, ProblemBand } from "../parts/page.js";
 import { NextFull } from "./forecast/next_full.js";
-import { powerWord, roomOf, roomText, stateWord, whyText } from "./node/words.js";
+import { NodeTabs, powerWord, roomOf, roomText, stateWord, whyText } from "./node/words.js";
 
 /** @import { NodeRow } from "../api" */
 /** @typedef {import("../parts/grid.js").Column<NodeRow>} Column */
@@ -26,7 +26,12 @@ import { powerWord, roomOf, roomText, stateWord, whyText } from "./node/words.js
 /** @type {Record<string, (node: NodeRow) => unknown>} */
 const FIELDS = {
   name: (node) => node.name,
-  state: (node) => [stateWord(node), node.cordoned && "cordoned", !node.off_at && node.state],
+  state: (node) => [
+    stateWord(node),
+    node.cordoned && "cordoned",
+    node.needs_reboot && "needs-reboot",
+    !node.off_at && node.state,
+  ],
   label: (node) => labelTexts(node.labels),
   pool: (node) => node.pools.map((pool) => pool.name),
   release: (node) => node.agent_version,
@@ -114,6 +119,11 @@ const COLUMNS = [
 const BESIDE = new Set(["name", "state", "cpu", "memory", "vms"]);
 
 export default function Nodes() {
+  const isUpdates = place.value.query.get("tab") === "updates";
+  return isUpdates ? h(Lazy, { load: () => import("./updates.js") }) : h(NodeList, {});
+}
+
+function NodeList() {
   const nodes = table("node");
   const { query } = place.value;
   const search = query.get("q") ?? "";
@@ -152,6 +162,7 @@ export default function Nodes() {
     "div",
     { class: "list-page nodes" },
     h(PageHead, { title: "Nodes", command: "novacron node ls", actions }),
+    all.length > 0 && h(NodeTabs, { open: "nodes" }),
     all.length > 0 && may("nodes:read") && h(NextFull, {}),
     all.length > 0 &&
       h(ListTools, {
@@ -276,6 +287,8 @@ function Counts({ shown, total }) {
   }
   const cordoned = shown.filter((node) => node.cordoned).length;
   if (cordoned) counts.set("cordoned", cordoned);
+  const outdated = shown.filter((node) => node.needs_reboot).length;
+  if (outdated) counts.set("reboot needed", outdated);
   const parts = Array.from(counts, ([word, count]) => `${word} ${count}`);
   const first = shown.length === total ? counted(total, "node") : `${shown.length} of ${total}`;
   return h("p", { class: "list-counts", "aria-live": "polite" }, [first, ...parts].join(" · "));
@@ -289,7 +302,7 @@ function Panel({ node, close }) {
   const actions = nodeActions(node);
   const usual = actions.filter((each) => !each.not && !each.danger).slice(0, 3);
   const why = whyText(node);
-  const trouble = node.state !== "ready";
+  const trouble = node.state !== "ready" && stateWord(node) !== "updating";
   return h(
     "aside",
     { class: "panel", "aria-label": node.name },

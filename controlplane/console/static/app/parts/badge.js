@@ -55,9 +55,23 @@ export function Phase({ vm }) {
   return h(Badge, { look, icon }, state);
 }
 
+/**
+ * Whether a node has its turn in a rolling update. It may be down only once it is evacuated.
+ * @param {NodeRow} node
+ * @returns {node is NodeRow & {maintenance: import("../api").NodeMaintenanceView}}
+ */
+export function isUpdating(node) {
+  return Boolean(node.maintenance && (node.maintenance.is_evacuated || node.state === "ready"));
+}
+
 /** What a node does; a silent node is not dead. @param {{node: NodeRow}} props */
 export function NodeState({ node }) {
   if (node.off_at) return h(Badge, { look: "bad", icon: "stop" }, "Off");
+  if (isUpdating(node)) {
+    return node.maintenance.stage === "failed"
+      ? h(Badge, { look: "bad", icon: "cross" }, "Update failed")
+      : h(Badge, { look: "moving", icon: "cycle" }, "Updating");
+  }
   if (node.state !== "ready") {
     return h(Badge, { look: "bad", icon: "alert" }, node.left_at ? "Agent stopped" : "Unreachable");
   }

@@ -1,6 +1,7 @@
 /** Replicas, the leader, and the members of etcd. */
 
 import { h, useEffect } from "../../../vendor/ui.js";
+import { shutDown } from "../../actions/shutdown.js";
 import { send } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
@@ -132,7 +133,11 @@ export function ControlPlane() {
     ),
     h(
       Card,
-      { key: "facts", title: "This cluster" },
+      {
+        key: "facts",
+        title: "This cluster",
+        actions: h(Button, { not: forbidden("cluster:write"), onClick: shutDown }, "Shut down…"),
+      },
       h(Facts, {
         facts: [
           ["Name", cluster.cell],

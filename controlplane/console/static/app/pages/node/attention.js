@@ -14,6 +14,7 @@ import { nodePath } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
 import { tables } from "../../core/store.js";
 import { isEnded } from "../../core/stream.js";
+import { isUpdating } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { inHealthScope } from "../../parts/events.js";
 import { Icon } from "../../parts/icon.js";
@@ -41,12 +42,19 @@ export function Attention({ row, node }) {
 /** @param {{row: NodeRow, node: NodeView | undefined}} props */
 function State({ row, node }) {
   if (isOff(row)) return h(Off, { row, node });
+  if (isUpdating(row)) return h(Updating, { mark: row.maintenance });
   if (row.state !== "ready") return h(Silent, { row });
   const latest = latestDrain(row);
   return [
     ...row.faults.map((fault) => h(Fault, { key: fault.kind, fault })),
     node && h(FailingHardware, { key: "hardware", row, node }),
     node && h(OverlayTrouble, { key: "overlays", node }),
+    row.needs_reboot &&
+      h(
+        Band,
+        { key: "reboot", look: "info", actions: runsLink("Update nodes") },
+        `${row.name} needs a reboot to finish an update of its packages.`,
+      ),
     row.must_tell &&
       h(
         Band,
@@ -62,6 +70,23 @@ function State({ row, node }) {
         )
       : row.cordoned && h(Cordoned, { key: "cordon", row }),
   ];
+}
+
+/** @param {string} label */
+function runsLink(label) {
+  return h("a", { class: "button plain", href: "/nodes?tab=updates" }, label);
+}
+
+/** @param {{mark: import("../../api").NodeMaintenanceView}} props */
+function Updating({ mark: { stage, detail, is_evacuated } }) {
+  const hasFailed = stage === "failed";
+  return h(
+    Band,
+    { look: hasFailed ? "bad" : "info", actions: runsLink("Show the run") },
+    h("strong", null, hasFailed ? "Its update has failed" : `Rolling update, stage ${stage}`),
+    detail && `: ${detail}`,
+    is_evacuated && h("small", null, "No VM runs or starts here, and the node is not fenced."),
+  );
 }
 
 /** What keeps a connected node from running VMs. @param {{fault: NodeFault}} props */

@@ -3,13 +3,24 @@
 import { h } from "../../../vendor/ui.js";
 import { isOff } from "../../actions/node.js";
 import { counted, mib, minute } from "../../core/format.js";
-import { Meter } from "../../parts/page.js";
+import { isUpdating } from "../../parts/badge.js";
+import { Meter, Tabs } from "../../parts/page.js";
 
 /** @import { NodeRow } from "../../api" */
+
+/** @param {{open: string}} props */
+export function NodeTabs({ open }) {
+  const tabs = [
+    { id: "nodes", label: "All nodes", href: "/nodes" },
+    { id: "updates", label: "Updates", href: "/nodes?tab=updates" },
+  ];
+  return h(Tabs, { tabs, open, label: "Nodes" });
+}
 
 /** The words that the search knows. @param {NodeRow} node */
 export function stateWord(node) {
   if (isOff(node)) return "off";
+  if (isUpdating(node)) return "updating";
   if (node.state !== "ready") return "unreachable";
   return node.faults.length ? "faulty" : "ready";
 }
@@ -21,15 +32,18 @@ export function whyText(node) {
     const left = vms ? `, ${counted(vms, "VM")} left on it` : "";
     return `since ${minute(node.off_at)}${left}`;
   }
+  if (isUpdating(node)) return node.maintenance.detail || node.maintenance.stage;
   if (node.state !== "ready") {
     const since = `since ${minute(node.left_at ?? node.state_since)}`;
     if (!vms) return `${since}, without VMs`;
     return `${since}, ${vms === 1 ? "its VM" : "its VMs"} may still be running`;
   }
   if (node.faults.length) return node.faults[0].why;
-  if (node.cordoned) return node.cordon_reason || "no new VMs are placed here";
+  const reboot = node.needs_reboot ? "needs a reboot" : "";
+  const cordon = node.cordon_reason || "no new VMs are placed here";
+  if (node.cordoned) return reboot ? `${cordon}; ${reboot}` : cordon;
   if (node.must_tell) return "has not reported its VMs since the restore";
-  return node.vcpus === null ? "has not reported its hardware" : "";
+  return node.vcpus === null ? "has not reported its hardware" : reboot;
 }
 
 /**
