@@ -23,8 +23,8 @@ from agent.workqueue import WorkQueue
 from shared.derived.problems import problem
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import HypervisorError, HypervisorUnavailable
-from shared.messages.protocol import Desired
-from shared.model import Problem
+from shared.messages.protocol import Desired, Intent
+from shared.model import Power, Problem
 from shared.parts.guest_requests import GuestRequest, RequestKind
 
 log = logging.getLogger(__name__)
@@ -81,6 +81,9 @@ class PowerRequests:
         assert desired.request is not None, "only a request asks a guest to shut down"
         name, generation = desired.domain_name, desired.generation
         insist = _is_near_its_end(self._shutdowns.get(desired.vm_id), desired.request)
+        if desired.intent is Intent.STOP and desired.spec.power is not Power.STOPPED:
+            # Only its record copy tells a restored leader that this guest must start again.
+            await self._fence.begin_change(desired.vm_id, generation)
         try:
             await self._hypervisor.shutdown(name, generation, insist=insist)
         except HypervisorUnavailable:

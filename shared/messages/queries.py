@@ -101,7 +101,7 @@ class Sighting(Struct, frozen=True, kw_only=True):
     vCPUs and MiB of memory that NovaCron has started that guest with; None if unknown.
     ``tpm_generation``: that of the guest whose TPM state the node has; 0 if the VM has no TPM.
     ``is_undeleted``: the node has checked its files for an undelete, and has no domain of it yet.
-    ``is_changed``: a live change of this generation has reached the node.
+    ``is_changed``: a live change of this generation, or a hold, has reached the node.
     """
 
     vm_id: str

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
+
+from msgspec.structs import replace
 
 from controlplane.fencing.rules import MachineFacts, same_machine
 from controlplane.state.cluster_state import ClusterState
@@ -45,6 +47,19 @@ def is_impaired(state: ClusterState, node: Node) -> bool:
         node="", address="", boot_id="", leader_boot_id="", replicas=(), members=()
     )
     return bool(missing(had, traits(state, node, machine)))
+
+
+def with_aliases(machine: MachineFacts, own: Iterable[str]) -> MachineFacts:
+    """Give etcd's members on a machine the node's address, which may be in another network."""
+    here = replicas_on(machine)
+    aliases = [*own, *(at for it in machine.replicas if it.name in here for at in it.addresses)]
+    members = tuple(
+        replace(member, address=machine.address)
+        if any(same_machine(alias, member.address) for alias in aliases)
+        else member
+        for member in machine.members
+    )
+    return replace(machine, members=members)
 
 
 def hosts_control_plane(machine: MachineFacts) -> bool:

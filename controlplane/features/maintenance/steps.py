@@ -200,7 +200,8 @@ def _stopping(facts: Facts) -> Step:
         return Act.WAIT, facts.stopping
     if not facts.mark.is_evacuated:
         return (Act.SUSPEND_HA, "") if facts.is_connected else (Act.WAIT, AWAY)
-    away = "" if facts.is_connected or is_repeated else AWAY
+    # Also before a repeated command: a node that is away may be in a boot that proves nothing.
+    away = "" if facts.is_connected else AWAY
     if why := away or facts.watchdog or facts.control_plane:
         return _wait_or(facts, Act.STOP_RUN, why)
     if options.has_command and not facts.is_attached:
@@ -213,7 +214,8 @@ def _after_release(facts: Facts) -> Step:
     mark = facts.mark
     if mark.stage is UpdateStage.UPDATING:
         return _updating(facts)
-    if facts.is_in_use and facts.is_connected and mark.is_interrupted and not facts.stopping:
+    may_be_stale = mark.is_interrupted or mark.stage is UpdateStage.FAILED
+    if facts.is_in_use and facts.is_connected and may_be_stale and not facts.stopping:
         return Act.UNVERIFIED, "it runs guests again"  # The mark is from a restored backup.
     if mark.stage is UpdateStage.RETURNING:
         return _returning(facts)
@@ -232,7 +234,7 @@ def _updating(facts: Facts) -> Step:
     is_running = facts.state is RunState.RUNNING
     if not facts.options.has_command:
         if facts.state is RunState.CANCELLED:
-            return Act.AWAIT_RETURN, ""
+            return Act.INTERRUPT, ""  # The person may not know, and may still reboot the node.
         return Act.WAIT, "a person updates it, and then uncordons it"
     if facts.mark.command is CommandState.NOT_STARTED:
         # Back through the gates, whose facts are old by the time that a terminal returns.
@@ -245,6 +247,8 @@ def _updating(facts: Facts) -> Step:
 def _returning(facts: Facts) -> Step:
     mark = facts.mark
     if mark.old_boot and not facts.has_new_boot and not (mark.is_interrupted and facts.is_overdue):
+        if mark.is_interrupted and facts.is_connected:
+            return Act.WAIT, "it has not rebooted. If it will not, uncordon it"
         return _wait_or(facts, Act.FAIL, "it has not rebooted" if facts.is_connected else AWAY)
     if facts.lacks:
         return _wait_or(facts, Act.FAIL, facts.lacks)
@@ -253,6 +257,4 @@ def _returning(facts: Facts) -> Step:
         return Act.WAIT, ""
     if mark.is_interrupted:
         return Act.UNVERIFIED, "its update was interrupted"
-    if facts.state is RunState.CANCELLED and mark.command is not CommandState.SUCCEEDED:
-        return Act.UNVERIFIED, "the run was cancelled"
     return (Act.VERIFY if facts.options.has_check else Act.UPDATED), ""

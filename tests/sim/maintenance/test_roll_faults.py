@@ -402,6 +402,60 @@ def test_restore_tells_a_hold_from_a_shutdown_on_a_node_that_has_not_rebooted(
     restore(backed_up, UpdateStage.UPDATING, reboots=False)
 
 
+def deaf_guest(bench: RollBench):
+    """Return the local guest, which ignores its power button from now on."""
+    guest = bench.cluster.nodes[ONE].state.domains[bench.vm("local").id]
+    guest.press_power_button = lambda outcome: None
+    return guest
+
+
+def test_cancel_spares_a_guest_that_has_not_shut_down() -> None:
+    async def story(bench: RollBench) -> None:
+        deaf_guest(bench)
+        generation = bench.vm("local").status.generation
+        await bench.roll(ONE, deadline_s=60)
+        await reach(bench, UpdateStage.STOPPING)
+        await asyncio.sleep(5)
+        await bench.cancel()
+        await asyncio.sleep(120)
+        assert bench.judge.replay.running[ONE, bench.vm("local").id] == generation
+
+    play(story)
+
+
+def test_guest_that_ends_after_the_restore_of_an_older_backup_runs_again() -> None:
+    async def story(bench: RollBench) -> None:
+        guest = deaf_guest(bench)
+        backup = await bench.disaster.back_up()
+        await bench.roll(ONE, deadline_s=3000)
+        await reach(bench, UpdateStage.STOPPING)
+        await asyncio.sleep(5)
+        await bench.disaster.lose_etcd()
+        await bench.disaster.restore(backup)
+        bench.disaster.start_replicas()
+        await bench.disaster.until_recovered()
+        del guest.press_power_button
+        guest.press_power_button("poweroff")
+        await asyncio.sleep(60)
+        assert (bench.runner("local"), bench.vm("local").spec.power) == (ONE, Power.RUNNING)
+
+    play(story)
+
+
+def test_cancel_during_a_manual_update_starts_nothing_before_the_reboot() -> None:
+    async def story(bench: RollBench) -> None:
+        await bench.roll(ONE, has_command=False)
+        await bench.reaches(UpdateStage.UPDATING)
+        await bench.cancel()
+        await asyncio.sleep(LEASE_S + 10)
+        assert bench.runner("local") is None
+        bench.updates.reboot(bench.cluster.nodes[ONE])
+        await bench.ends(RunState.CANCELLED)
+        assert (bench.runner("local"), bench.node().cordon_reason) == (ONE, UNVERIFIED)
+
+    play(story)
+
+
 def test_planted_start_on_a_node_under_update_is_found() -> None:
     with planted.evacuated_node_permits_starts(), pytest.raises(Violation, match="has_no_guest"):
         cancel_in(UpdateStage.RETURNING)

@@ -158,7 +158,9 @@ class CancelRun(Struct, frozen=True, kw_only=True, tag="cancel_maintenance_run")
             raise StateConflict(f"maintenance run {run.name} has already finished")
         for node, mark in marked_nodes(transaction, run):
             if mark.stage is UpdateStage.FAILED:
-                returning = replace(interrupted(mark, ""), old_boot="", since=transaction.now)
+                # What a failed command has started on the node may still reboot it.
+                boot = mark.old_boot if is_in_doubt(mark) else ""
+                returning = replace(interrupted(mark, ""), old_boot=boot, since=transaction.now)
                 transaction.put(replace(node, maintenance=returning, updated_at=transaction.now))
         if run.state is not RunState.CANCELLED:
             reason = self.reason or f"cancelled by {self.by.principal}"

@@ -19,10 +19,11 @@ from controlplane.commands.node.maintenance import (
     shut_down_for_maintenance,
 )
 from controlplane.commands.node.nodes import put_cordon
+from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.features.maintenance.commands.runs import LEADER, fail_node, stop_run
 from controlplane.features.maintenance.guests import Fate, fate_of, obstacles
-from shared.derived.maintenance import has_guest_on
+from shared.derived.maintenance import has_guest_on, is_shut_down
 from shared.derived.vm_properties import is_told_to_stop
 from shared.errors import StateConflict
 from shared.model import Node, NodeState, Power
@@ -192,7 +193,7 @@ class Interrupt(_Step, frozen=True, kw_only=True):
     """Stops waiting for the terminal of a cancelled run, which must not continue its command."""
 
     def take(self, transaction: Transaction, run: MaintenanceRun, node: Node) -> None:
-        if run.is_attached:
+        if run.is_attached and run.options.has_command:
             raise StateConflict(f"the terminal of {run.name} is back")
         mark = replace(interrupted(self.seen, node.last_boot_id), since=transaction.now)
         transaction.put(replace(node, maintenance=mark, updated_at=transaction.now))
@@ -215,11 +216,29 @@ class StopBefore(_Step, frozen=True, kw_only=True):
         stop_run(transaction, run.id, f"before {node.name}: {self.why}")
 
 
+def _spare_guests(transaction: Transaction, node: Node) -> bool:
+    """Withdraw the power-off of guests that have not shut down yet; return whether of all.
+
+    They stay held, so one that does shut down starts again.
+    """
+    if is_shut_down(transaction.cluster()):
+        return True
+    told = [
+        vm for vm in transaction.vms_on(node.id) if is_told_to_stop(vm) and has_guest_on(vm, node)
+    ]
+    told = [vm for vm in told if vm.spec.power is not Power.STOPPED]
+    for vm in told[:STOPS_PER_COMMIT]:
+        put_vm(transaction, replace(vm, request=None))
+    return len(told) <= STOPS_PER_COMMIT
+
+
 class ReturnNode(_Step, frozen=True, kw_only=True):
     outcome: NodeOutcome
     detail: str = ""
 
     def take(self, transaction: Transaction, run: MaintenanceRun, node: Node) -> None:
+        if not _spare_guests(transaction, node):
+            return
         return_node(transaction, node.id, self.outcome, self.detail, Author(run.by))
         if self.outcome is NodeOutcome.NOT_EVACUATED:
             put_run(transaction, run.id, failed_in_row=run.failed_in_row + 1)

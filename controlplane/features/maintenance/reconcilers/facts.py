@@ -89,13 +89,14 @@ class NodeFacts:
                 node="", address="", boot_id="", leader_boot_id="", replicas=(), members=places
             )
             self._control_plane = loop.time(), facts
-        return replace(
+        facts = replace(
             self._control_plane[1],
             node=node.name,
             address=node.address,
             boot_id=node.boot_id,
             replicas=tuple(map(replica_place, self._replicas())),
         )
+        return health.with_aliases(facts, node.inventory.addresses if node.inventory else ())
 
     async def fates(self, run: MaintenanceRun, node: Node, mark: NodeMaintenance) -> Fates:
         """Return what becomes of the node's guests; those that stay are not planned again."""

@@ -68,6 +68,17 @@ def test_closed_node_starts_only_a_guest_that_is_still_to_be_shut_down(stage: Up
     assert may_start(stops=(vm.id,), is_evacuated=True) == is_open
 
 
+@pytest.mark.parametrize(("own", "replica_boot"), [(("192.0.2.9",), "boot-2"), ((), "boot-1")])
+def test_member_in_another_network_is_on_the_machine(own, replica_boot) -> None:
+    facts = replace(
+        machine("eE", "e"),
+        replicas=(ReplicaPlace("r1", ("192.0.2.9",), replica_boot), *machine("", "e").replicas),
+        members=(MemberPlace("192.0.2.9", True), *machine("eE").members),
+    )
+    assert "quorum" not in health.control_plane_need(facts)
+    assert "quorum" in health.control_plane_need(health.with_aliases(facts, own))
+
+
 def machine(members: str = "", replicas: str = "") -> MachineFacts:
     """Each letter is a member or a replica: "h" here and "e" elsewhere, as a capital if down."""
 
