@@ -149,8 +149,9 @@ def _left(facts: RecordFacts) -> str:
     if facts.now >= until:
         return ""
     return (
-        f"its agent was stopped cleanly at {_time(facts.left_at)}, as for a reboot, so fencing is "
-        f"delayed until {_time(until)}. To fence it now: novacron node fence {facts.node}"
+        f"it may be booting since {_time(facts.left_at)} (a clean stop of its agent, or a start of "
+        f"the cluster), so fencing is delayed until {_time(until)}. To fence it now: novacron node "
+        f"fence {facts.node}"
     )
 
 

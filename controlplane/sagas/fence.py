@@ -159,6 +159,8 @@ async def _on(context: StepContext) -> Outcome:
         )
     if node.hands_off:
         return Done(stays_off("it is cordoned with --hands-off"))
+    if not journal.asked and is_shut_down(context.state.cluster()):
+        return Waits(SHUT_DOWN)
     return await _switch_on(context, node, switched_on, stays_off)
 
 

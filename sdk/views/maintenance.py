@@ -31,6 +31,11 @@ class RunNodeView(Struct, frozen=True):
     detail: str = ""
     began_at: datetime | None = None
     ended_at: datetime | None = None
+    throttle_percent: int = 0
+    downtime_ms: int | None = None
+    emulated: int = 0
+    powered_off: str = ""
+    summary: str = ""
     address: str = ""
     stage: str | None = None
     stage_since: datetime | None = None
@@ -83,6 +88,10 @@ class RunNode(Struct, frozen=True):
     detail: str = ""
     began_at: datetime | None = None
     ended_at: datetime | None = None
+    throttle_percent: int = 0
+    downtime_ms: int | None = None
+    emulated: int = 0
+    powered_off: str = ""
 
 
 class MaintenancePlanView(Struct, frozen=True):

@@ -8,6 +8,7 @@ from shared.journals.migration import MigrationClaim, MigrationFigures, Migratio
 from shared.model import Problem, Vm
 from shared.parts.spec_parts import USUAL_DOWNTIME_MS
 from shared.parts.virtualization import EMULATION
+from shared.records.maintenance import MaintenanceRun
 
 _EMULATED = (
     f"an emulated guest gets neither auto-converge nor more than {USUAL_DOWNTIME_MS} ms of "
@@ -38,6 +39,28 @@ def result_notes(
     percent = figures.throttle_percent
     throttled = f"throttled by up to {percent}%" if percent else "not throttled"
     return (*withheld, f"{throttled}, {figures.downtime_ms} ms of downtime")
+
+
+def with_migration(
+    run: MaintenanceRun, node_id: str, figures: MigrationFigures | None, emulated: bool
+) -> MaintenanceRun:
+    """Add what a migration has cost its guest to the entry of the node that it has left."""
+    nodes = tuple(
+        replace(
+            entry,
+            throttle_percent=max(
+                entry.throttle_percent, figures.throttle_percent if figures else 0
+            ),
+            downtime_ms=max(entry.downtime_ms or 0, figures.downtime_ms)
+            if figures
+            else entry.downtime_ms,
+            emulated=entry.emulated + emulated,
+        )
+        if entry.node == node_id
+        else entry
+        for entry in run.nodes
+    )
+    return replace(run, nodes=nodes)
 
 
 def with_remedy(error: Problem, vm: Vm, claim: MigrationClaim) -> Problem:

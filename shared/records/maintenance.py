@@ -40,12 +40,21 @@ class NodeOutcome(OpenEnum):
 
 
 class RunNode(Struct, frozen=True, kw_only=True, omit_defaults=True, gc=False):
+    """``throttle_percent`` and ``downtime_ms`` are the largest of the migrations that had an option
+    for busy guests. ``emulated`` counts the guests that could get neither. ``powered_off`` names
+    those that did not shut down in time.
+    """
+
     node: str
     name: str
     outcome: NodeOutcome = NodeOutcome.PENDING
     detail: str = ""
     began_at: datetime | None = None
     ended_at: datetime | None = None
+    throttle_percent: int = 0
+    downtime_ms: int | None = None
+    emulated: int = 0
+    powered_off: str = ""
 
 
 class RunOptions(Struct, frozen=True, kw_only=True, gc=False):

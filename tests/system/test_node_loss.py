@@ -239,7 +239,7 @@ def test_a_machine_whose_agent_was_stopped_in_order_is_left_alone(
     cell.trial.lab.link.stop(agent_program(LOST))
     wait_silent(cell.trial, LOST)
     time.sleep(SPARED_S)
-    assert "stopped cleanly" in _hold(cell)
+    assert "a clean stop of its agent" in _hold(cell)
     cell.trial.lab.node(LOST).start_agent(cell.trial.lab.link)
     cell.trial.settle()
     _assert_untouched(cell, vm, since)

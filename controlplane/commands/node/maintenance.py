@@ -79,10 +79,13 @@ def put_outcome(
         NodeOutcome.ACTIVE: {"began_at": now, "ended_at": None},
     }
     times = stamps.get(outcome, {"ended_at": now})
+    detail = detail[:DETAIL_CHARS_MAX]
+    put_entry(transaction, run_id, node_id, outcome=outcome, detail=detail, **times)
+
+
+def put_entry(transaction: Transaction, run_id: str, node_id: str, **changes: Any) -> None:
     nodes = tuple(
-        replace(entry, outcome=outcome, detail=detail[:DETAIL_CHARS_MAX], **times)
-        if entry.node == node_id
-        else entry
+        replace(entry, **changes) if entry.node == node_id else entry
         for entry in transaction.resource(MaintenanceRun, run_id).nodes
     )
     put_run(transaction, run_id, nodes=nodes)

@@ -20,7 +20,7 @@ from controlplane.commands.sagas import Effect
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level
 from controlplane.commands.vm.balanced_guests import after_failed_move
-from shared.derived.busy_guests import result_notes
+from shared.derived.busy_guests import is_emulated, result_notes, with_migration
 from shared.derived.qemu_bugs import migrates_in_parallel
 from shared.derived.snapshot_memory import local_memory_files, with_memory_on
 from shared.derived.standby_rules import same_node_notes
@@ -50,6 +50,7 @@ from shared.model import (
     Vm,
     VmStatus,
 )
+from shared.records.maintenance import MaintenanceRun
 from shared.text.units import GIB, MIB
 
 MIGRATE = "vm.migrate"
@@ -302,6 +303,8 @@ def close_claim(
         if drain is not None and isinstance(drain.saga, DrainJournal):
             note = f"{vm.name}: {'; '.join(notes)}"
             transaction.put(replace(drain, notes=(*drain.notes, note)))
+            if drain.saga.run and (run := transaction.find(MaintenanceRun, drain.saga.run)):
+                transaction.put(with_migration(run, drain.target, figures, is_emulated(vm)))
         return _journal(replace(operation, notes=(*operation.notes, *notes)), figures=figures)
 
     return effect

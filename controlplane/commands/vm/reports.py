@@ -367,7 +367,9 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
         generation=report.generation,
         detail=_end_detail(vm, report),
     )
-    if _ends_with_cluster(transaction, vm):
+    if _is_asked_softly(vm):  # It may have ignored a shutdown for maintenance before.
+        vm = replace(vm, status=replace(vm.status, held_generation=0))
+    elif _ends_with_cluster(transaction, vm):
         vm = replace(vm, status=replace(vm.status, held_generation=report.generation))
     if is_held_for_maintenance(vm):
         return queued(transaction, vm)
@@ -381,12 +383,14 @@ def _observe_ended(transaction: Transaction, vm: Vm, report: VmReport, by: Autho
     return after_crash(transaction, vm, report.fault)
 
 
+def _is_asked_softly(vm: Vm) -> bool:
+    if (request := vm.request) is None or request.generation != attempt_generation(vm):
+        return False
+    return request.kind is RequestKind.SOFT_SHUTDOWN
+
+
 def _ends_with_cluster(transaction: Transaction, vm: Vm) -> bool:
     """Return whether a guest has ended before its turn in a shutdown, as by its own UPS client."""
-    request = vm.request
-    is_asked = request is not None and request.generation == attempt_generation(vm)
-    if request is not None and is_asked and request.kind is RequestKind.SOFT_SHUTDOWN:
-        return False
     return is_shut_down(transaction.cluster()) and not (is_job(vm) or _is_end_wanted(vm))
 
 

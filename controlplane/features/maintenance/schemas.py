@@ -84,9 +84,11 @@ class RunNodeView(RunNode, frozen=True, kw_only=True, omit_defaults=False):
 
     ``detail`` says what it waits for, or what has failed. ``drain`` is the operation that evacuates
     it. ``is_checked``: the check of this stage has passed. ``is_in_doubt``: its command has failed,
-    or its end is not reported yet. ``address`` is its host, without a port.
+    or its end is not reported yet. ``address`` is its host, without a port. ``summary`` says in
+    words what its guests have had to bear.
     """
 
+    summary: str = ""
     address: str = ""
     stage: UpdateStage | None = None
     stage_since: datetime | None = None

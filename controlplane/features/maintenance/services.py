@@ -296,12 +296,25 @@ def _run_view(context: Context, stored: Versioned[MaintenanceRun]) -> Maintenanc
     return view_from(MaintenanceRunView, run, nodes=nodes, advice=advice)
 
 
+def _summary(entry: RunNode) -> str:
+    how = f"throttled by up to {entry.throttle_percent}%" if entry.throttle_percent else ""
+    figures = f"guests were {how or 'not throttled'}, with up to {entry.downtime_ms} ms of downtime"
+    parts = (
+        figures * (entry.downtime_ms is not None),
+        f"emulated guests, which get neither throttling nor a longer downtime: {entry.emulated}"
+        * bool(entry.emulated),
+        entry.powered_off and f"powered off at the deadline: {entry.powered_off}",
+    )
+    return "; ".join(filter(None, parts))
+
+
 def _node_view(state: ClusterState, run: MaintenanceRun, entry: RunNode) -> RunNodeView:
     node = state.find(Node, entry.node)
     if node is None or (mark := node.maintenance) is None or mark.run != run.id:
-        return RunNodeView(**asdict(entry))
+        return RunNodeView(**asdict(entry), summary=_summary(entry))
     return RunNodeView(
         **asdict(entry) | {"detail": mark.detail},
+        summary=_summary(entry),
         address=without_port(node.address).strip("[]"),
         stage=mark.stage,
         stage_since=mark.since,

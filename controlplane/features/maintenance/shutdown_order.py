@@ -18,7 +18,7 @@ from shared.derived.vm_properties import (
 from shared.derived.watchdogs import is_disarmed
 from shared.journals.migration import MigrationStage
 from shared.model import Node, Power, Vm
-from shared.parts.cluster.maintenance import CommandState
+from shared.parts.cluster.maintenance import CommandState, UpdateStage
 
 # They are part of the cluster's record.
 CONCERNS_MAX = 50
@@ -43,6 +43,14 @@ def needs_request(vm: Vm, left_s: float) -> bool:
     if left_s > 0:
         return not _is_ending(vm) and not is_job(vm)
     return not is_told_to_stop(vm) or (vm.request is not None and vm.request.deadline_s > 0)
+
+
+def has_deadline(vm: Vm) -> bool:
+    """Return whether a wanted guest is powered off unless it shuts down for maintenance."""
+    is_wanted = vm.spec.power is not Power.STOPPED and not vm.deleting and has_guest(vm)
+    return (
+        is_wanted and is_told_to_stop(vm) and vm.request is not None and vm.request.deadline_s > 0
+    )
 
 
 def _is_ending(vm: Vm) -> bool:
@@ -125,6 +133,11 @@ def _of_node(node: Node, unknown: int, is_connected: bool, is_late: bool) -> Ite
         yield f"VMs without a record may be running there: {count}"
     if (is_late or not is_connected) and not is_disarmed(node):
         yield "its watchdog is not confirmed as disarmed, and may reset the machine"
-    mark = node.maintenance
-    if mark is not None and mark.command is CommandState.STARTED:
+    if (mark := node.maintenance) is None:
+        return
+    if mark.command is CommandState.STARTED:
         yield "the command of its update may still be running"
+    elif mark.stage is UpdateStage.UPDATING:
+        yield "somebody may be updating it: uncordon it when that is done"
+    elif mark.old_boot and mark.old_boot == node.last_boot_id:
+        yield "it has not rebooted since its update began, which may still be running"

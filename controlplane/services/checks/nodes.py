@@ -72,7 +72,7 @@ def _connection(state: ClusterState, node: Node) -> Iterator[Issue]:
     hold = hold_on(state, node)
     vms = len(state.vm_ids_on(node.id))
     own = (
-        "" if node.left_at is None else "; its agent was stopped cleanly",
+        "" if node.left_at is None else "; it was expected to boot",
         f"; {counted(vms, 'VM')} there may still be running" if vms else "",
         "" if hold is None else f"; it is not fenced: {hold.why}",
     )

@@ -7,14 +7,19 @@ from collections.abc import Awaitable, Callable
 from typing import Any
 
 import pytest
+from msgspec import Struct
+from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
 from controlplane.commands.expiry import ExpiryOrder
 from controlplane.commands.node.fencing import FENCE
+from controlplane.commands.operations import put_vm
+from controlplane.commands.transaction import Transaction
 from controlplane.features.backups.services.backup_requests import backup_command
 from controlplane.features.maintenance import services
 from controlplane.features.maintenance.commands.runs import StartRun
 from controlplane.features.maintenance.schemas import ClusterShutdownOrder, ClusterStartOrder
+from controlplane.services.node.fencing import hold_on
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.start_order import start_wait
@@ -26,6 +31,7 @@ from shared.parts.cluster.maintenance import (
     ShutdownState,
     UpdateStage,
 )
+from shared.parts.guest_requests import GuestRequest, RequestKind
 from shared.parts.spec_parts import HaSpec
 from shared.records.maintenance import MaintenanceRun, RunNode, RunOptions, RunState
 from tests.sim.bench import ADMIN, Bench
@@ -242,10 +248,36 @@ def test_start_neither_waits_for_a_booting_node_nor_fences_it() -> None:
         }
         await site.start()
         await asyncio.sleep(800)
+        assert (
+            "a start of the cluster"
+            in hold_on(site.cluster.context().state, bench.record(home)).why
+        )
         assert "node.switching_off" not in {event.kind for event in bench.events}
         assert not [event for event in bench.events if event.kind.startswith("alert.")]
         await site.until_running("web")
         assert "node.switching_off" in {event.kind for event in bench.events}
+
+    play(story, WatchdogBench, nodes=3)
+
+
+@pytest.mark.long
+def test_fenced_machine_is_powered_on_only_after_the_start() -> None:
+    async def story(site: Site) -> None:
+        bench = site.bench
+        await site.create("web", SHARED)
+        home = bench.places()["web"]
+        await site.cluster.context().execute(GivePower(bench.record(home).id))
+        await bench.until(lambda: bench.record(home).power.can_fence)
+        site.cluster.nodes[home].lose_power()
+        await bench.until(lambda: any(e.kind == "node.switching_off" for e in bench.events))
+
+        await site.begin_shutdown()
+
+        await asyncio.sleep(120)
+        assert bench.record(home).is_off
+        assert not site.cluster.nodes[home].powered
+        await site.start()
+        await bench.until(lambda: site.cluster.nodes[home].powered)
 
     play(story, WatchdogBench, nodes=3)
 
@@ -301,9 +333,42 @@ def test_start_in_the_middle_leaves_later_guests_running() -> None:
 
         await site.start()
 
+        await asyncio.sleep(30)
+        assert sorted(site.guests()) == ["db", "deaf", "web"]
+        assert site.vm("db").status.generation == site.vm("deaf").status.generation == 1
+        del site.guests()["deaf"]._end_soon
+        site.guests()["deaf"].press_power_button("poweroff")
         await site.bench.until(lambda: site.vm("deaf").status.generation == 2)
-        await site.until_running("db", "deaf", "web")
-        assert site.vm("db").status.generation == 1
+
+    play(story)
+
+
+class AskSoftly(Struct):
+    vm_id: str
+
+    def decide(self, transaction: Transaction) -> None:
+        vm = transaction.vm(self.vm_id)
+        number, generation = vm.request_number + 1, vm.status.generation
+        request = GuestRequest(number=number, kind=RequestKind.SOFT_SHUTDOWN, generation=generation)
+        put_vm(transaction, replace(vm, request=request, request_number=number))
+
+
+@pytest.mark.long
+def test_spared_guest_stays_off_after_the_shutdown_of_a_schedule() -> None:
+    async def story(site: Site) -> None:
+        await site.create("deaf")
+        site.deafen("deaf")
+        await site.begin_shutdown(20)
+        await asyncio.sleep(5)
+        await site.start()
+        await asyncio.sleep(30)
+        assert site.vm("deaf").status.held_generation
+        del site.guests()["deaf"]._end_soon
+
+        await site.cluster.context().execute(AskSoftly(site.vm("deaf").id))
+
+        await asyncio.sleep(30)
+        assert (site.vm("deaf").spec.power, site.guests()) == (Power.STOPPED, {})
 
     play(story)
 
@@ -388,7 +453,9 @@ def test_run_is_cancelled_and_its_pinned_guest_returns() -> None:
             lambda: (mark := records[node_id].maintenance) and mark.stage is UpdateStage.UPDATING
         )
 
-        await site.shut_down()
+        await site.begin_shutdown()
+        await asyncio.sleep(20)
+        assert "has not rebooted since" in (await site.until_over()).concerns[0]
         await site.cut_power(stays_off=home)
         await asyncio.sleep(options.healthy_within_s + 60)
         site.cluster.nodes[home].boot()

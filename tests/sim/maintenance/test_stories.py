@@ -54,7 +54,23 @@ def test_each_node_is_updated_while_its_guests_run_elsewhere_or_wait() -> None:
         assert [name for name, _ in bench.terminal.checks] == sorted(NODES * 3)
         assert bench.runner("local") == bench.runner("stopped") == ONE
         assert bench.count("vm.stopping_for_maintenance") == 1
+        assert not bench.run.nodes[0].powered_off
         assert bench.closed_nodes() == []
+
+    play(story)
+
+
+@long
+def test_run_records_downtime_and_a_guest_that_was_powered_off() -> None:
+    async def story(bench: RollBench) -> None:
+        for domain in bench.cluster.nodes[ONE].state.domains.values():
+            if domain.vm_id == bench.vm("local").id:
+                domain._end_soon = lambda outcome: None
+        await bench.roll(ONE, auto_converge=True, deadline_s=10)
+        await bench.ends()
+        (entry,) = bench.run.nodes
+        assert entry.downtime_ms is not None
+        assert "local" in entry.powered_off
 
     play(story)
 

@@ -37,7 +37,16 @@ SHUTDOWN = parts.ClusterShutdown(
     concerns=("n2 is unreachable",),
 )
 _NODE = RunNode(
-    node="node-1", name="n1", outcome=NodeOutcome.SKIPPED, detail="away", began_at=AT, ended_at=AT
+    node="node-1",
+    name="n1",
+    outcome=NodeOutcome.SKIPPED,
+    detail="away",
+    began_at=AT,
+    ended_at=AT,
+    throttle_percent=20,
+    downtime_ms=90,
+    emulated=1,
+    powered_off="db",
 )
 _OPTIONS = RunOptions(
     has_command=True,

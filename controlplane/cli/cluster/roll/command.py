@@ -236,7 +236,8 @@ def _attach(
     _forget(invocation, run)
     summary = f"{run.name} {run.state}: {updated_of(run)} nodes updated"
     if run.state == "succeeded":
-        left = [f"  {n.name}: {progress_of(run, n)}" for n in run.nodes if n.outcome != "updated"]
+        notable = (n for n in run.nodes if n.outcome != "updated" or n.summary)
+        left = [f"  {n.name}: {progress_of(run, n)}" for n in notable]
         summary = "\n".join(map(printable, filter(None, (summary, *left, run.advice))))
     _print(output, run, summary, msgspec.json.encode(run))
     if run.state != "succeeded":

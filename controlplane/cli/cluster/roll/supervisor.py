@@ -38,15 +38,34 @@ def _next_limit(limit_s: float) -> float | None:
     return float(lines[-1]) if lines else None
 
 
+def _groups(session: int) -> set[int]:
+    """Return a session's process groups: timeout(1) makes its own. Without /proc, the first."""
+    groups = {session}
+    with contextlib.suppress(FileNotFoundError):
+        for pid in map(int, filter(str.isdigit, os.listdir("/proc"))):  # noqa: PTH208
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                if os.getsid(pid) == session:
+                    groups.add(os.getpgid(pid))
+    return groups
+
+
 def _signal(process: subprocess.Popen[bytes], number: int) -> None:
-    with contextlib.suppress(ProcessLookupError, PermissionError):
-        os.killpg(process.pid, number)
+    done: set[int] = set()
+    while groups := _groups(process.pid) - done:
+        # Children end first, since the kernel continues a stopped group whose parent has ended.
+        for group in sorted(groups, reverse=number != signal.SIGSTOP):
+            with contextlib.suppress(ProcessLookupError, PermissionError):
+                os.killpg(group, number)
+        if number not in (signal.SIGSTOP, signal.SIGKILL):
+            return  # The command still runs, and may make new groups for ever.
+        done |= groups
 
 
 def _copy(output: IO[bytes], prefix: bytes) -> None:
-    for line in iter(lambda: output.readline(1 << 16), b""):
+    """The command writes to a pipe of its own, so that it outlives the reader of stderr."""
+    while data := output.readline(1 << 16) if prefix else os.read(output.fileno(), 1 << 16):
         with contextlib.suppress(OSError):
-            os.write(2, prefix + line.removesuffix(b"\n") + b"\n")
+            os.write(2, prefix + data.removesuffix(b"\n") + b"\n" if prefix else data)
 
 
 def supervise(command: str, prefix: str) -> int:
@@ -61,13 +80,12 @@ def supervise(command: str, prefix: str) -> int:
     process = subprocess.Popen(
         ("/bin/sh", "-c", command),
         stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE if prefix else 2,
+        stdout=subprocess.PIPE,
         stderr=subprocess.STDOUT,
         start_new_session=True,
     )
     copier = threading.Thread(target=_copy, args=(process.stdout, prefix.encode()), daemon=True)
-    if prefix:
-        copier.start()
+    copier.start()
     is_suspended = False
     with contextlib.suppress(KeyboardInterrupt):
         while limit_s is not None and process.poll() is None:
@@ -82,8 +100,7 @@ def supervise(command: str, prefix: str) -> int:
             process.wait(GRACE_S)
     _signal(process, signal.SIGKILL)
     status = process.wait()
-    if prefix:
-        copier.join(1.0)  # A daemon that it has started, such as ssh's master, may keep the pipe.
+    copier.join(1.0)  # A daemon that it has started, such as ssh's master, may keep the pipe.
     return status if status >= 0 else 128 - status
 
 

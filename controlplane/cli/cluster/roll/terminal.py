@@ -247,7 +247,8 @@ class RunTerminal:
 
     def _say(self, text: str) -> None:
         terminal = self._invocation.terminal
-        terminal.tell(printable(f"{terminal.now().astimezone():%H:%M:%S} {text}"))
+        with contextlib.suppress(OSError):  # Ctrl-C also ends a reader such as tee.
+            terminal.tell(printable(f"{terminal.now().astimezone():%H:%M:%S} {text}"))
 
 
 def _is_over(run: MaintenanceRunView) -> bool:

@@ -19,7 +19,8 @@ def progress_of(run: MaintenanceRunView, node: RunNodeView) -> str:
         return f"evacuated: update it, then run novacron node uncordon {node.name}"
     word = node.stage or node.outcome.replace("_", " ")
     detail = node.detail or node.drain
-    return f"{word} ({detail})" if detail else word
+    text = f"{word} ({detail})" if detail else word
+    return f"{text}; {node.summary}" if node.summary and not node.stage else text
 
 
 def updated_of(run: MaintenanceRunView) -> str:

@@ -7236,6 +7236,11 @@ export type RuleOutcome = "acted" | "skipped" | "unknown" | "would_act";
 /** LOGGING: it only logs what it would do. DISABLED: it has passed its limit. */
 export type RuleState = "disabled" | "enabled" | "logging" | "unknown";
 
+/**
+ * `throttle_percent` and `downtime_ms` are the largest of the migrations that had an option for
+ * busy guests. `emulated` counts the guests that could get neither. `powered_off` names those
+ * that did not shut down in time.
+ */
 export interface RunNode {
   node: string;
   name: string;
@@ -7243,13 +7248,18 @@ export interface RunNode {
   detail: string;
   began_at: string | null;
   ended_at: string | null;
+  throttle_percent: number;
+  downtime_ms: number | null;
+  emulated: number;
+  powered_off: string;
 }
 
 /**
  * A node of a run. It has a `stage` while its `outcome` is `active`. `detail` says what it waits
  * for, or what has failed. `drain` is the operation that evacuates it. `is_checked`: the check
  * of this stage has passed. `is_in_doubt`: its command has failed, or its end is not reported
- * yet. `address` is its host, without a port.
+ * yet. `address` is its host, without a port. `summary` says in words what its guests have had
+ * to bear.
  */
 export interface RunNodeView {
   node: string;
@@ -7258,6 +7268,11 @@ export interface RunNodeView {
   detail: string;
   began_at: string | null;
   ended_at: string | null;
+  throttle_percent: number;
+  downtime_ms: number | null;
+  emulated: number;
+  powered_off: string;
+  summary: string;
   address: string;
   stage: UpdateStage | null;
   stage_since: string | null;

@@ -11,9 +11,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.fencing import RecordLeft
 from controlplane.commands.node.maintenance import shut_down_for_maintenance
+from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.features.maintenance.commands.runs import CancelRun
-from controlplane.features.maintenance.shutdown_order import needs_request
+from controlplane.features.maintenance.shutdown_order import has_deadline, needs_request
 from shared.errors import StateConflict
 from shared.model import NodeState
 from shared.parts.cluster.maintenance import ClusterShutdown, ShutdownState
@@ -107,6 +108,16 @@ class StopGuest(_Step, frozen=True, kw_only=True):
         vm, left_s = transaction.vm(self.vm_id), self.left_s()
         if needs_request(vm, left_s):
             shut_down_for_maintenance(transaction, vm, left_s, Author(shutdown.by))
+
+
+class SpareGuest(_Step, frozen=True, kw_only=True):
+    """Withdraws a guest's deadline. It stays held, so it starts again if it does shut down."""
+
+    vm_id: str
+
+    def take(self, transaction: Transaction, cluster: Cluster, shutdown: ClusterShutdown) -> None:
+        if has_deadline(vm := transaction.vm(self.vm_id)):
+            put_vm(transaction, replace(vm, request=None))
 
 
 class NoteProgress(_Step, frozen=True, kw_only=True):

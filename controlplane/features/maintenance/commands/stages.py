@@ -12,6 +12,7 @@ from controlplane.commands.cluster.cluster import StepDown
 from controlplane.commands.node.drains import RequestDrain
 from controlplane.commands.node.maintenance import (
     interrupted,
+    put_entry,
     put_mark,
     put_outcome,
     put_run,
@@ -24,9 +25,10 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.features.maintenance.commands.runs import LEADER, fail_node, stop_run
 from controlplane.features.maintenance.guests import Fate, fate_of, obstacles
 from shared.derived.maintenance import has_guest_on, is_shut_down
+from shared.derived.problems import named
 from shared.derived.vm_properties import is_told_to_stop
 from shared.errors import StateConflict
-from shared.model import Node, NodeState, Power
+from shared.model import Node, NodeState, ObservedPower, Power
 from shared.parts.cluster.maintenance import (
     CommandState,
     EarlierCordon,
@@ -161,6 +163,14 @@ class SuspendHa(_Step, frozen=True, kw_only=True):
         is_idle = node.unreachable_since is None and not transaction.operations_on(node.id)
         if not is_idle or node.state is not NodeState.READY or not node.cordoned:
             raise StateConflict(f"{node.name!r} is unreachable, or has an open operation")
+        forced = sorted(
+            vm.name
+            for vm in transaction.vms_on(node.id)
+            if vm.id in self.seen.stops and vm.spec.power is not Power.STOPPED
+            if vm.status.power_seen is ObservedPower.STOPPED
+        )
+        if forced:
+            put_entry(transaction, run.id, node.id, powered_off=named("guests", forced))
         mark = replace(self.seen, is_evacuated=True)
         transaction.put(replace(node, hands_off=True, maintenance=mark, updated_at=transaction.now))
 

@@ -19,13 +19,19 @@ from controlplane.features.maintenance.commands.shutdown import (
     EndShutdown,
     ExpectNode,
     NoteProgress,
+    SpareGuest,
     StopGuest,
 )
-from controlplane.features.maintenance.shutdown_order import concerns, due_guests, has_guest
+from controlplane.features.maintenance.shutdown_order import (
+    concerns,
+    due_guests,
+    has_deadline,
+    has_guest,
+)
 from controlplane.reconcilers.batching import submit_each
 from controlplane.reconcilers.term_parts import TermParts
 from shared.derived.start_order import start_delay_s
-from shared.derived.vm_properties import is_told_to_stop
+from shared.derived.vm_properties import is_held_for_maintenance
 from shared.derived.watchdogs import is_disarmed
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Node, NodeState, Vm
@@ -114,10 +120,14 @@ class ShutDown:
         *,
         is_unsettled: bool,
     ) -> None:
+        vms = [stored.record for stored in self._state.vms.values()]
+        told = islice(filter(has_deadline, vms), STOPS_PER_PASS)
+        if spared := [SpareGuest(since=shutdown.since, vm_id=vm.id) for vm in told]:
+            await submit_each(self._term.applier, spared)
+            return
         # The start order would take a guest that is still shutting down for one that serves.
-        vms = (stored.record for stored in self._state.vms.values())
         ending = sum(
-            is_told_to_stop(vm) and has_guest(vm) and vm.status.node in connected
+            is_held_for_maintenance(vm) and has_guest(vm) and vm.status.node in connected
             for vm in vms
             if start_delay_s(vm)
         )

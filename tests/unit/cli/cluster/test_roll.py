@@ -10,6 +10,7 @@ import time
 from contextlib import suppress
 from datetime import UTC, datetime
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec import Struct
@@ -20,7 +21,8 @@ from controlplane.cli.cluster.roll.command import next_time
 from controlplane.commands.node.maintenance import put_mark, put_run, return_node
 from controlplane.features.maintenance.commands.runs import CancelRun, EndRun, fail_node
 from controlplane.features.maintenance.commands.stages import BeginNode
-from shared.parts.cluster.maintenance import CommandState, UpdateStage
+from shared.derived.busy_guests import with_migration
+from shared.parts.cluster.maintenance import CommandState, ShutdownState, UpdateStage
 from shared.records.maintenance import MaintenanceRun, NodeOutcome
 from tests.worlds.api.world import SYSTEM
 from tests.worlds.cli.fake_api import Cli, FakeTerminal, problem, served
@@ -299,6 +301,78 @@ def test_command_ends_with_the_pipe_of_its_terminal(tmp_path, monkeypatch, is_su
 
     assert process.returncode == 128 + (signal.SIGKILL if is_suspended else signal.SIGTERM)
     wait_until(lambda: state_of(starts()[0]) == "Z")
+
+
+def test_process_group_of_timeout_is_suspended_and_ended_too(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    command = "timeout 99 sh -c 'echo $$ > starts; exec sleep 99'; true"
+    words = (sys.executable, "-I", "-S", supervisor.__file__, command, "")
+    with subprocess.Popen(words, stdin=subprocess.PIPE, bufsize=0) as process:
+        process.stdin.write(b"inf\n")
+        wait_until(starts)
+        for limit, state in ((b"0\n", "T"), (b"inf\n", "S")):
+            process.stdin.write(limit)
+            wait_until(lambda state=state: state_of(starts()[0]) == state)
+
+    wait_until(lambda: state_of(starts()[0]) == "Z")
+
+
+def test_command_outlives_the_reader_of_its_output():
+    words = (sys.executable, "-I", "-S", supervisor.__file__, "seq 50000 && exit 7", "")
+    reader, writer = os.pipe()
+    os.close(reader)
+    with subprocess.Popen(words, stdin=subprocess.PIPE, stderr=writer, bufsize=0) as process:
+        os.close(writer)
+        process.stdin.write(b"inf\n")
+        assert process.wait(LIMIT_S) == 7
+
+
+def test_terminal_outlives_the_reader_of_its_output(site):
+    def broken(text):
+        raise BrokenPipeError
+
+    def script():
+        screen.tell = broken
+        yield from site.updates()
+
+    screen = Scripted(script())
+    assert site.run("cluster", "roll", "n1", "--yes", "--run", "true", terminal=screen) == 0
+
+
+def test_result_has_the_notes_of_each_node(site):
+    def script():
+        site.enter(UpdateStage.EVACUATING)
+        for percent, ms in ((40, 90), (0, 700)):
+            figures = SimpleNamespace(throttle_percent=percent, downtime_ms=ms)
+            site.commit(lambda t, f=figures: t.put(with_migration(site.record, site.n1, f, False)))
+        site.finish()
+        yield lambda: True
+
+    assert site.roll("n1", "--yes", script=script()) == 0
+    line = "n1: updated; guests were throttled by up to 40%, with up to 700 ms of downtime"
+    assert line in site.stdout
+    assert site.roll("--show", "roll-1") == 0
+    assert line in site.stdout
+
+
+def test_key_of_the_ups_can_shut_down_and_start_and_little_else(site):
+    manual = (Path(__file__).parents[4] / "docs/cluster-shutdown.md").read_text()
+    setup = manual[manual.index("novacron service-account create") :].partition(">")[0]
+    for line in setup.replace("\\\n", "").splitlines():
+        assert site.run(*line.split()[1:]) == 0, site.stderr
+    site.environ["NOVACRON_TOKEN"] = site.stdout.strip()
+
+    assert site.run("cluster", "shutdown", "--dry-run") == 0
+    assert site.run("node", "cordon", "n1") != 0
+
+    def script():
+        cluster = site.world.state.cluster()
+        down = replace(cluster.shutdown, state=ShutdownState.DOWN)
+        site.commit(lambda t: t.put(replace(cluster, shutdown=down)))
+        yield lambda: True
+
+    assert site.run("cluster", "shutdown", "--yes", terminal=Scripted(script())) == 0
+    assert site.run("cluster", "start", "--no-wait") == 0
 
 
 def test_no_command_starts_under_a_lease_that_has_expired(tmp_path):

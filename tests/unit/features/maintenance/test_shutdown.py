@@ -22,6 +22,7 @@ from shared.errors import AutomationOnHold
 from shared.journals.migration import Leftover
 from shared.model import SCHEMA_LEVEL, NodeState, Vm
 from shared.parts.adoption import Adoption, AdoptionStage
+from shared.parts.cluster.maintenance import NodeMaintenance, UpdateStage
 from shared.parts.expiry import Expiry
 from shared.parts.inventory import ForeignLoad
 from shared.parts.node_power import NodePower, NodeWatchdog, PowerDevice, WatchdogReport
@@ -112,6 +113,24 @@ def test_concerns(
     vm = replace(vm, status=replace(vm.status, **status))
 
     found = concerns({node.id: node}, [vm], [node.id] * is_connected, is_late=is_late)
+
+    assert [expected in concern for concern in found] == [True] * bool(expected)
+
+
+@pytest.mark.parametrize(
+    ("stage", "old_boot", "expected"),
+    [
+        (UpdateStage.UPDATING, "", "somebody may be updating it"),
+        (UpdateStage.RETURNING, "this", "has not rebooted"),
+        (UpdateStage.RETURNING, "earlier", ""),
+        (UpdateStage.READY, "", ""),
+    ],
+)
+def test_node_under_update_is_named(stage: UpdateStage, old_boot: str, expected: str) -> None:
+    mark = NodeMaintenance(run="run-1", stage=stage, since=BORN, old_boot=old_boot)
+    node = replace(CoreWorld().node(), maintenance=mark, boot_id="this")
+
+    found = concerns({node.id: node}, [], [node.id], is_late=False)
 
     assert [expected in concern for concern in found] == [True] * bool(expected)
 

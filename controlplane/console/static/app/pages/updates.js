@@ -163,6 +163,7 @@ function Line({ run, node }) {
       "td",
       null,
       detail && [stage && stage !== "failed" ? `Waiting: ${detail}` : sentence(detail), " "],
+      node.summary && [sentence(node.summary), " "],
       node.drain && h(Evacuation, { id: node.drain }),
       stage === "updating" &&
         !run.options.has_command &&
