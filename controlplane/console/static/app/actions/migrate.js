@@ -25,8 +25,8 @@ export function MigrateDialog({ vm, close }) {
   const [busy, setBusy] = useState(/** @type {import("./busy_options.js").BusyChoice} */ ({}));
   const place = { destination: picked?.node, ...copyFields(choice) };
   const order = { ...place, ...busyFields(busy) };
-  // The plan does not depend on the downtime, which is out of range while it is being typed.
-  const answer = usePlan(path, { ...place, ...busyFields({ throttles: busy.throttles }) });
+  // The plan does not depend on the options for busy guests.
+  const answer = usePlan(path, place);
   // The plan for one destination has only that node's answer.
   const all = useRef(/** @type {PlannedVm | null} */ (null));
   const planned = answer.plan?.vms[0];
