@@ -158,7 +158,8 @@ def _resume(invocation: Invocation, output: Output, options: Options) -> None:
     if run.state in ("running", "stopped") and not run.is_attached:
         _check_commands(run, commands)
         for name in sorted(commands.keys() - options.keys()):
-            invocation.terminal.tell(printable(f"using the earlier --{name} {commands[name].text}"))
+            for line in f"using the earlier --{name} {commands[name].text}".splitlines():
+                invocation.terminal.tell(printable(line))
         _settle_doubts(invocation, run, body, asks="yes" not in options)
     path = path_of(RUNS, run.id, "actions", "resume")
     _attach(invocation, output, path, body, commands, waits="no_wait" not in options)
