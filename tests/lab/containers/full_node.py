@@ -171,6 +171,14 @@ class FullNode(Struct, frozen=True, kw_only=True):
         network.unplug_node(self.name)
         link.stop(anchor_program(self.name), grace_s=0.0)
 
+    def complete_reboot(self, link: SupervisorLink) -> bool:
+        """Boot a node that has shut down, as nspawn ends at a reboot. Returns whether it had."""
+        if link.lives(anchor_program(self.name)):
+            return False
+        self.crash(link)
+        self.boot(link)
+        return True
+
     def processes(self) -> list[ProcessKey]:
         """Return every living process in the node: guests, too."""
         return find_by_mount(f"{STATE_DIR.name}/nodes/{self.name}/upper")

@@ -228,7 +228,7 @@ class Site:
             stdout=subprocess.PIPE,
             stderr=subprocess.STDOUT,
             text=True,
-            env=self._environment(),
+            env=self.environment(),
             cwd=self._directory,
             stdin=subprocess.DEVNULL,
             start_new_session=True,
@@ -245,7 +245,8 @@ class Site:
         name = playbook if "/" in playbook else f"novacron.cluster.{playbook}"
         return [str(program), "--inventory", str(self.inventory), name, *options]
 
-    def _environment(self) -> dict[str, str]:
+    def environment(self) -> dict[str, str]:
+        """Return the environment in which Ansible reaches the nodes."""
         return os.environ | {
             "ANSIBLE_COLLECTIONS_PATH": str(self._directory),
             "ANSIBLE_CONFIG": str(self._config),

@@ -22,7 +22,7 @@ from msgspec.structs import replace
 
 from controlplane.cli.vm.state import node_of
 from tests.contract.agent_guest import AGENT_CMDLINE, download_agent_guest
-from tests.lab.cluster import Lab
+from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
 from tests.lab.guests.obeying_guest import ObeyingGuest
 from tests.lab.guests.talking_guest import talking
@@ -188,14 +188,21 @@ def repeating(action: Callable[[], None]) -> Iterator[None]:
 
 
 @contextlib.contextmanager
-def router_cluster(replicas: int) -> Iterator[RouterCluster]:
-    download_agent_guest()
+def empty_router_cluster(plan: LabPlan) -> Iterator[RouterCluster]:
+    """Yield the cluster with its router, networks and security groups, but without guests."""
     with ExitStack() as stack:
         stack.enter_context(own_network())
-        lab = stack.enter_context(Lab(replace(PLAN, replicas=replicas, guest_agent=True)))
+        lab = stack.enter_context(Lab(plan))
         outside_pid = stack.enter_context(outside_host())
         cluster = stack.enter_context(closing(RouterCluster(lab, outside_pid)))
         _create_networks(cluster)
+        yield cluster
+
+
+@contextlib.contextmanager
+def router_cluster(replicas: int) -> Iterator[RouterCluster]:
+    download_agent_guest()
+    with empty_router_cluster(replace(PLAN, replicas=replicas, guest_agent=True)) as cluster:
         _create_guests(cluster)
         until(lambda: cluster.greeting(WEB_1) and cluster.greeting(WEB_2), "the floating IPs")
         yield cluster
