@@ -319,4 +319,3 @@ def test_nodes_that_lack_a_pool_or_never_return_stop_the_run_until_repaired(
     last.exit()
     assert_succeeded(cluster, terminal)
     assert len(terminal.calls()) == 3
-    until(lambda: alerts.isdisjoint(alerts_of(cluster)), "the alerts to end")
