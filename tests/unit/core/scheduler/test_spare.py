@@ -90,7 +90,9 @@ class Ruled(Term):
         self.set(SpareNodes.REFUSE)
 
     def set(self, rule: SpareNodes) -> None:
-        cluster = replace(CLUSTER, cpu=CpuSettings(), scheduler=PlacementLimits(spare_nodes=rule))
+        cluster = replace(
+            CLUSTER, shutdown=None, cpu=CpuSettings(), scheduler=PlacementLimits(spare_nodes=rule)
+        )
         self.state.put(cluster, self.state.revision + 1)
 
     def placed(self) -> int:
