@@ -13,8 +13,10 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from shared.messages.buckets import BucketAnswer, BucketRequest
 from shared.messages.source_calls import SourceAnswer, SourceRequest
 from shared.model import Problem
+from shared.parts.cluster.buckets import CopyState
 from shared.records.backups import Backup
 from shared.text.open_enum import OpenEnum
 
@@ -194,6 +196,7 @@ VaultRequest = (
     | KeepFile
     | ReadFile
     | SourceRequest
+    | BucketRequest
 )
 
 
@@ -211,6 +214,7 @@ class TargetState(Struct, frozen=True, kw_only=True):
     free_bytes: int | None = None
     problem: str = ""
     disks: tuple[str, ...] | None = None
+    copy: CopyState | None = None
 
 
 class VaultStatus(Struct, frozen=True, kw_only=True, tag="status"):
@@ -313,4 +317,5 @@ VaultAnswer = (
     | Accepted
     | Refused
     | SourceAnswer
+    | BucketAnswer
 )

@@ -28,6 +28,8 @@ from borg.helpers.manifest import NoManifestError
 from borg.remote import RemoteRepository
 from borg.repository import Repository
 
+from vault.bucket.manifest import MANIFEST, NEXT, STAGING
+from vault.bucket.ownership import write_durably
 from vault.engine import counters, free_space
 from vault.engine.faults import Fault
 from vault.engine.free_space import DirectoryRepository
@@ -84,6 +86,28 @@ def reading(place: Place, name: str) -> Iterator[Opened]:
             repository = stack.enter_context(_open(url, writes=False))
             manifest, key = Manifest.load(repository, (Manifest.Operation.READ,))
         yield Opened(repository, manifest, key, None)
+
+
+@contextlib.contextmanager
+def frozen(place: Place, name: str) -> Iterator[Opened]:
+    """Open a repository for reading, and keep its writer from committing."""
+    url = place.repository(name)
+    with (
+        without_compaction(place, name),
+        _lock(url, "commit", fcntl.LOCK_EX, FLOCK_WAIT_S),
+        _open(url, writes=False) as repository,
+    ):
+        manifest, key = Manifest.load(repository, (Manifest.Operation.READ,))
+        yield Opened(repository, manifest, key, None)
+
+
+def without_compaction(place: Place, name: str) -> contextlib.AbstractContextManager[None]:
+    return _lock(place.repository(name), "read", fcntl.LOCK_SH, FLOCK_WAIT_S)
+
+
+def deletion_mark(repository_id: str) -> Path:
+    """Return the file that tells a target's copy that this vault has deleted a repository."""
+    return settings.home / "deleted" / repository_id
 
 
 @contextlib.contextmanager
@@ -274,6 +298,10 @@ def _destroy(url: str, repository: Any) -> bool:
     path = Path(url)
     aside = path.with_name(f"{DELETED_PREFIX}{path.name}")
     shutil.rmtree(aside, ignore_errors=True)
+    if any((path.parent / name).exists() for name in (MANIFEST, NEXT, STAGING)):
+        mark = deletion_mark(repository.id.hex())
+        mark.parent.mkdir(exist_ok=True)
+        write_durably(mark, b"")
     repository.close()
     path.rename(aside)
     for left in path.parent.glob(f"{DELETED_PREFIX}*"):

@@ -1,0 +1,73 @@
+"""Shows the committed state of a directory target's repositories, for its copy in a bucket."""
+
+from __future__ import annotations
+
+import configparser
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+from vault.bucket.port import Committed, Present
+from vault.engine import archives, targets
+from vault.engine.faults import explained
+from vault.engine.repositories import TARGET, Place, deletion_mark, frozen, without_compaction
+
+
+class DirectorySource:
+    def __init__(self, place: Place) -> None:
+        self._place = place
+        self.path = Path(place.url)
+
+    def require(self) -> None:
+        targets.require(self._place)
+
+    def repositories(self) -> list[Present]:
+        found = []
+        for name in (TARGET, *targets.vms(self._place)):
+            config = configparser.ConfigParser(interpolation=None)
+            # One without a readable id counts as vanished, and so stays in the bucket.
+            with contextlib.suppress(configparser.Error, KeyError, UnicodeError):
+                config.read(self.path / name / "config")
+                found.append(
+                    Present(name, config["repository"]["id"], _last_index(self.path / name))
+                )
+        return found
+
+    @contextlib.contextmanager
+    def committed(self, name: str) -> Iterator[Committed]:
+        path = self.path / name
+        with contextlib.ExitStack() as stack:
+            try:
+                opened = stack.enter_context(frozen(self._place, name))
+                number = opened.repository.get_transaction_id()
+                segments = (
+                    Path(file) for n, file in opened.repository.io.segment_iterator() if n <= number
+                )
+                others = (
+                    "config",
+                    "README",
+                    *(f"{kind}.{number}" for kind in ("index", "hints", "integrity")),
+                )
+                files = (
+                    *(str(file.relative_to(path)) for file in segments),
+                    *(n for n in others if (path / n).exists()),
+                )
+                nonce = (path / "nonce").read_text() if (path / "nonce").exists() else ""
+            except Exception as error:
+                raise explained(error, str(path)) from error
+            backups = tuple(sorted(set(opened.manifest.archives) - {archives.UNFINISHED}))
+            yield Committed(path, number, files, nonce, backups)
+
+    def without_compaction(self, name: str) -> contextlib.AbstractContextManager[None]:
+        return without_compaction(self._place, name)
+
+    def was_deleted(self, repository_id: str) -> bool:
+        return deletion_mark(repository_id).exists()
+
+    def forget_deletion(self, repository_id: str) -> None:
+        deletion_mark(repository_id).unlink(missing_ok=True)
+
+
+def _last_index(path: Path) -> int | None:
+    numbers = (file.suffix[1:] for file in path.glob("index.*"))
+    return max(map(int, filter(str.isdigit, numbers)), default=None)
