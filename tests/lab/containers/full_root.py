@@ -21,7 +21,7 @@ PACKAGES = (
     *("ebtables", "dnsmasq-base", "ovmf", "swtpm", "swtpm-tools"),
     *("etcd-server", "etcd-client"),
     *("prometheus", "prometheus-alertmanager", "borgbackup", "openssh-client", "smartmontools"),
-    *("ethtool", "ldap-utils", "squashfs-tools", "zstd", "e2fsprogs", "dmidecode"),
+    *("ethtool", "ldap-utils", "squashfs-tools", "zstd", "e2fsprogs", "dmidecode", "rclone"),
 )
 # Debian 13 has these apart: disk leases need them.
 LOCK_PACKAGES = ("libvirt-daemon-lock", "libvirt-daemon-plugin-lockd")
