@@ -49,7 +49,8 @@ alert.fired alert.resolved
 alert_route.created alert_route.deleted alert_route.failing alert_route.gave_up
 alert_route.recovered
 api_key.admin_created api_key.created api_key.deleted api_key.ending api_key.stopping
-backup.check_failed backup.damaged backup.deleted backup.exported backup.verified
+backup.accepted backup.check_failed backup.damaged backup.deleted backup.exported backup.unusual
+backup.verified
 backup_plan.changed backup_plan.created backup_plan.deleted
 backup_target.adopted backup_target.created backup_target.deleted backup_target.unusable
 backup_target.usable
@@ -139,7 +140,7 @@ admission_rule.change admission_rule.create admission_rule.delete admission_rule
 admission_rule.unexempt
 alert_route.create alert_route.delete alert_route.test
 api_key.create api_key.create_admin api_key.delete
-backup.delete backup.download backup.export backup.verify
+backup.accept backup.delete backup.download backup.export backup.verify
 backup_plan.change backup_plan.create backup_plan.delete
 backup_target.adopt backup_target.create backup_target.delete
 cell.change cell.create cell.delete

@@ -1,4 +1,4 @@
-"""Counts the VMs that lack the backups which their plans require."""
+"""Counts the VMs that lack the backups which their plans require, and finds unusual backups."""
 
 from __future__ import annotations
 
@@ -7,13 +7,14 @@ from collections.abc import Mapping
 from datetime import datetime, timedelta
 
 from controlplane.state.cluster_state import ClusterState
-from shared.derived.backup_coverage import covers, is_overdue
+from shared.derived.backup_coverage import covers, is_overdue, open_outliers
 from shared.records.backups import BackupPlan, BackupSeries, series_id
+from shared.text.units import MIB
 
 # Plans count in hours.
 PERIOD = timedelta(minutes=1)
 # VMs checked before yielding to the event loop: a few milliseconds.
-VMS_AT_ONCE = 2000
+VMS_AT_ONCE, SERIES_AT_ONCE = 2000, 500
 
 
 class BackupWatch:
@@ -23,6 +24,8 @@ class BackupWatch:
         self._state = state
         self._at: datetime | None = None
         self._rows: Mapping[tuple[str, ...], float] = {}
+        # As of the last ``measure``: the MiB that each first open outlier has added.
+        self.unusual: Mapping[tuple[str, ...], float] = {}
 
     async def measure(self, now: datetime) -> Mapping[tuple[str, ...], float]:
         """Return by plan how many VMs have had no good backup for too long, in some target."""
@@ -41,8 +44,20 @@ class BackupWatch:
                     overdue[plan.name,] += 1
             if position % VMS_AT_ONCE == 0:
                 await asyncio.sleep(0)
-        self._at, self._rows = now, overdue
+        self._at, self._rows, self.unusual = now, overdue, await self._unusual(now)
         return overdue
+
+    async def _unusual(self, now: datetime) -> dict[tuple[str, ...], float]:
+        rows: dict[tuple[str, ...], float] = {}
+        for position, stored in enumerate(list(self._state.all_of(BackupSeries)), start=1):
+            for first in open_outliers(stored.record.backups, now)[:1]:
+                assert first.judgement is not None, "an outlier has a verdict"
+                read, usual = first.read_bytes // MIB, first.judgement.usual_kept_bytes // MIB
+                labels = (stored.record.vm_name, first.id, str(read), str(usual))
+                rows[labels] = first.kept_bytes // MIB
+            if position % SERIES_AT_ONCE == 0:
+                await asyncio.sleep(0)
+        return rows
 
     def _series(self, vm_id: str, target_id: str) -> BackupSeries | None:
         return self._state.find(BackupSeries, series_id(vm_id, target_id))

@@ -183,6 +183,15 @@ class BackupsResource(Resource):
             },
         ).decode(PlanView)
 
+    def accept(self, backup: str, **options: Unpack[WriteOptions]) -> BackupView:
+        """Accept an unusual backup, which ends its alert and its hold on earlier backups.
+
+        ``POST /api/v1/backups/{backup}/actions/accept``
+        """
+        return self._calls.send(
+            "POST", f"/api/v1/backups/{segment(backup)}/actions/accept", None, {}, **options
+        ).decode(BackupView)
+
     def verify(
         self, backup: str, *, boot: bool | UnsetType = UNSET, **options: Unpack[OperationOptions]
     ) -> OperationView:

@@ -73,6 +73,16 @@ class BackupFailure(Struct, frozen=True):
     count: int = 0
 
 
+class Judgement(Struct, frozen=True):
+    verdict: str = ""
+    reason: str = ""
+    usual_read_bytes: int = 0
+    usual_kept_bytes: int = 0
+    holds: tuple[str, ...] = ()
+    until: datetime | None = None
+    accepted: bool = False
+
+
 class BackupView(Struct, frozen=True):
     id: str = ""
     vm: str = ""
@@ -96,6 +106,9 @@ class BackupView(Struct, frozen=True):
     check_failure: BackupFailure | None = None
     many_moments: bool = False
     missing_disks: tuple[str, ...] = ()
+    judgement: Judgement | None = None
+    held_by: str | None = None
+    held_until: datetime | None = None
 
 
 class VaultView(Struct, frozen=True):

@@ -16,6 +16,8 @@ from shared.catalog.entries import (
 )
 from shared.records.backups import BackupPlan, BackupTarget, Vault
 
+_OUTLIER = ("vm_name", "backup", "read_mib", "usual_mib")
+
 ENTRIES = (
     Resource("vault", Vault, read=CLUSTER_VIEWERS, write=CLUSTER_ADMINS, can_change=False),
     Page("/backups", of="vault"),
@@ -37,7 +39,9 @@ ENTRIES = (
     Problem("backup.check_failed", "could not be verified", cause="detail"),
     Problem("backup.damaged", "is damaged", cause="detail"),
     Routine("backup.verified", "was verified"),
-    Audited("backup", "delete verify"),
+    Problem("backup.unusual", "is unusual", cause="detail"),
+    Routine("backup.accepted", "was accepted"),
+    Audited("backup", "accept delete verify"),
     Routine("vm.backed_up", "was backed up"),
     Problem("vm.backup_failed", "was not backed up", cause="detail"),
     Routine("vm.restore_requested", "has a restore request",
@@ -48,6 +52,15 @@ ENTRIES = (
     Routine("volume.restored", "was restored", console="was restored from a backup"),
     Audited("vm", "backup restore"),
     Audited("volume", "restore"),
+    Figure("novacron_unusual_backup_added_mebibytes", _OUTLIER,
+           "Data added by a VM's first unusual backup in a target, until it is accepted."),
+    AlertRule(
+        name="backup_anomaly",
+        figure="novacron_unusual_backup_added_mebibytes",
+        by=_OUTLIER,
+        summary="Unusual backup {backup} of VM {vm_name}: {read_mib} MiB read, {value} MiB added "
+        "(usually {usual_mib})",
+    ),
     Figure("novacron_vms_without_backup", ("plan",),
            "VMs that have had no good backup for longer than their plan allows."),
     AlertRule(

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
 from shared.derived.vm_properties import has_migrated, is_deleted, is_watched, may_have_run
 from shared.model import Vm
-from shared.records.backups import Backup, BackupPlan, BackupSeries
+from shared.records.backups import Backup, BackupPlan, BackupSeries, Verdict
 
 # Two clocks that are right differ by less.
 _AHEAD_MAX = timedelta(minutes=5)
@@ -43,6 +44,27 @@ def is_bad(backup: Backup) -> bool:
 def is_suspect(backup: Backup) -> bool:
     """Return whether a bad backup may be good: earlier releases called each failed check so."""
     return is_bad(backup) and backup.verification is not None and not backup.verification.damaged
+
+
+def is_outlier(backup: Backup) -> bool:
+    """Return whether a backup is unusual, and nobody has accepted it."""
+    found = backup.judgement
+    return found is not None and found.verdict is Verdict.UNUSUAL and not found.accepted
+
+
+def open_outliers(backups: Sequence[Backup], now: datetime) -> list[Backup]:
+    """Return the outliers whose hold lasts, oldest first.
+
+    One wrong clock ends no hold: its time must be over both by ``now`` and by the date that the
+    vault has given a later backup.
+    """
+    outliers = list(filter(is_outlier, backups))
+    dates = [each.at for each in backups if each.at <= now] if outliers else []
+    return [
+        each
+        for each in outliers
+        if (until := each.judgement and each.judgement.until) and all(at < until for at in dates)
+    ]
 
 
 def newest_good(series: BackupSeries | None) -> Backup | None:

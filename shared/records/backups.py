@@ -52,6 +52,37 @@ class BackupFailure(Struct, frozen=True, kw_only=True, gc=False):
     count: int = 1
 
 
+class Verdict(OpenEnum):
+    USUAL = "usual"
+    UNUSUAL = "unusual"
+    NOT_JUDGED = "not_judged"
+    UNKNOWN = "unknown"
+
+
+class Judgement(Struct, frozen=True, kw_only=True, gc=False, omit_defaults=True):
+    """How a backup compares with the earlier ones of its VM. ``reason`` is why it is not judged.
+
+    An unusual backup ``holds`` the last ones before it: they are not deleted before ``until``,
+    unless it is ``accepted``.
+    """
+
+    verdict: Verdict
+    reason: str = ""
+    usual_read_bytes: int = 0
+    usual_kept_bytes: int = 0
+    holds: tuple[str, ...] = ()
+    until: datetime | None = None
+    accepted: bool = False
+
+
+class Increment(Struct, frozen=True, gc=False):
+    """The figures of an incremental backup, which was made ``gap_s`` after the one before."""
+
+    read_bytes: int
+    kept_bytes: int
+    gap_s: int
+
+
 class Backup(Struct, frozen=True, kw_only=True, gc=False):
     """One backup. Each needs no other one, however little was read for it.
 
@@ -79,6 +110,7 @@ class Backup(Struct, frozen=True, kw_only=True, gc=False):
     check_failure: BackupFailure | None = None
     many_moments: bool = False
     missing_disks: tuple[str, ...] = ()
+    judgement: Judgement | None = None
 
 
 class BackupSeries(Record, frozen=True, kw_only=True):
@@ -87,7 +119,8 @@ class BackupSeries(Record, frozen=True, kw_only=True):
     It outlives the VM. ``base`` is the backup whose checkpoint the VM's disks have: the next one
     reads what has changed since. ``base_change`` is the number of the disks' last change then.
     ``failure`` is None after a good backup. ``expired``: the VM was a self-test's, and all its
-    backups are deleted as soon as their vault allows it.
+    backups are deleted as soon as their vault allows it. ``history`` is what new backups are
+    compared with; it outlasts pruning, and has no outlier that nobody has accepted.
     """
 
     vm: str
@@ -99,6 +132,7 @@ class BackupSeries(Record, frozen=True, kw_only=True):
     base_change: int = 0
     failure: BackupFailure | None = None
     expired: bool = False
+    history: tuple[Increment, ...] = ()
 
 
 class ArchivedVm(Struct, frozen=True, kw_only=True):

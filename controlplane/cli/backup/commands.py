@@ -1,4 +1,4 @@
-"""Implements `novacron backup`: makes, lists, verifies and deletes backups of VMs."""
+"""Implements `novacron backup`: makes, lists, verifies, accepts and deletes backups of VMs."""
 
 from __future__ import annotations
 
@@ -130,6 +130,23 @@ def verify(
     change(invocation, backups, form, submit, "verified", no_wait, timeout)
 
 
+@example("Accept an unusual backup after checking the VM's files", "BACKUP")
+@backup.command("accept")
+@click.argument("backups", metavar="BACKUP...", nargs=-1, required=True)
+@pass_invocation
+def accept(invocation: Invocation, backups: tuple[str, ...]) -> None:
+    """Accept unusual backups as harmless.
+
+    This ends their alert, and retention may then delete the last backup before them.
+    """
+
+    def submit(name: str) -> None:
+        invocation.client.post(path_of("backups", name, "actions", "accept"))
+        invocation.terminal.print(f"{name} accepted")
+
+    for_each(backups, submit)
+
+
 @backup.command("rm")
 @click.argument("backups", metavar="BACKUP...", nargs=-1, required=True)
 @yes_option
@@ -154,12 +171,37 @@ def _table(backups: Sequence[BackupView], now: datetime) -> Table:
             out.age(each.at, now),
             f"{each.mode}, not consistent" if each.many_moments else each.mode,
             f"{each.size_gib} GiB{', incomplete' if each.missing_disks else ''}",
-            out.size(each.kept_bytes),
+            out.size(each.kept_bytes) + _mark(each),
             _checked(each),
         )
         for each in backups
     )
     return Table(("ID", "VM", "TARGET", "AGE", "READ", "DISKS", "ADDED", "VERIFIED"), rows)
+
+
+def _mark(backup: BackupView) -> str:
+    found = backup.judgement
+    if found is not None and found.verdict == "unusual":
+        return ", accepted" if found.accepted else ", unusual"
+    return ", held" if backup.held_by else ""
+
+
+def _compared(seen: BackupView) -> list[tuple[str, str]]:
+    found = seen.judgement
+    if found is None:
+        return []
+    why = found.reason or (
+        f"this VM's backups typically read {out.size(found.usual_read_bytes)} and add "
+        f"{out.size(found.usual_kept_bytes)}"
+    )
+    verdict = found.verdict.replace("_", " ") + (", accepted" if found.accepted else "")
+    fields = [("Changes", f"{verdict}: {why}")]
+    if seen.held_by:
+        end = f"until {out.stamp(seen.held_until)}, or `novacron backup accept {seen.held_by}`"
+        fields.append(("Held", end))
+    if seen.held_by and found.holds:
+        fields.append(("Backups before it", ", ".join(found.holds)))
+    return fields
 
 
 def _checked(backup: BackupView) -> str:
@@ -194,6 +236,7 @@ def _fields(seen: BackupView, now: datetime) -> list[tuple[str, str]]:
         ("Read", f"{seen.mode}, {out.size(seen.read_bytes)}{why}"),
         *([("Not consistent", _MANY_MOMENTS)] if seen.many_moments else []),
         ("Added to the target", out.size(seen.kept_bytes)),
+        *_compared(seen),
         ("File systems frozen", "yes" if seen.quiesced else "no"),
         ("Plan", seen.plan_name or "none: retained until deleted manually"),
         ("Verified", checked),

@@ -8,6 +8,7 @@ from collections.abc import Callable, Collection, Mapping
 from datetime import datetime
 from typing import Any
 
+from controlplane.features.backups.anomaly import held_backups
 from shared.derived.backup_coverage import is_bad, is_postdated
 from shared.derived.backup_schedule import zone_of
 from shared.records.backups import Backup, BackupPlan, BackupSeries, Keep
@@ -23,14 +24,14 @@ def surplus(
     Each plan decides about its own. Those that somebody has asked for stay, as do those of a plan
     that was deleted or is paused, and the one that the next backup goes on from. A copy of many
     moments is of no other use than that. A backup that lacks disks displaces no complete one,
-    and one that is dated after ``now`` no earlier one.
+    and one that is dated after ``now`` no earlier one. What an unusual backup holds stays.
     """
     if series.expired:
         return tuple(backup.id for backup in series.backups)
     of_plan: dict[tuple[str, bool], list[Backup]] = defaultdict(list)
     for backup in series.backups:
         of_plan[backup.plan, is_postdated(backup.at, now)].append(backup)
-    retained = {series.base}
+    retained = {series.base, *held_backups(series.backups, now)}
     for (plan_id, _), backups in of_plan.items():
         plan = plans.get(plan_id)
         if plan is None or plan.paused:

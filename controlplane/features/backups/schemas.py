@@ -8,6 +8,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from controlplane.features.backups.anomaly import held_backups
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import PageQuery
 from controlplane.state.cluster_state import ClusterState
@@ -21,6 +22,7 @@ from shared.records.backups import (
     BackupPlan,
     BackupSeries,
     BackupTarget,
+    Judgement,
     Verification,
 )
 from shared.records.spec_patch import LabelChanges, SpecParts
@@ -101,7 +103,9 @@ class BackupView(Struct, frozen=True, kw_only=True):
     ``check_failure``: the last verifications could not run, which says nothing about the backup.
     ``many_moments``: an import's copy of a running guest, which is not crash-consistent and can be
     tested but not restored. ``missing_disks``: the backup lacks these disks, which another tool had
-    attached to the guest.
+    attached to the guest. ``judgement`` is null for a backup that was not compared with earlier
+    ones yet. ``held_by``: this backup cannot be deleted until that unusual one, which may be
+    itself, is accepted, or before ``held_until``.
     """
 
     id: str
@@ -126,6 +130,9 @@ class BackupView(Struct, frozen=True, kw_only=True):
     check_failure: BackupFailure | None
     many_moments: bool
     missing_disks: tuple[str, ...]
+    judgement: Judgement | None
+    held_by: str | None
+    held_until: datetime | None
 
 
 class BackupList(Struct, frozen=True, kw_only=True):
@@ -134,7 +141,10 @@ class BackupList(Struct, frozen=True, kw_only=True):
     revision: str
 
 
-def backup_view(state: ClusterState, series: BackupSeries, backup: Backup) -> BackupView:
+def backup_view(
+    state: ClusterState, series: BackupSeries, backup: Backup, now: datetime
+) -> BackupView:
+    outlier = held_backups(series.backups, now).get(backup.id)
     vm, target = state.vms.get(series.vm), state.find(BackupTarget, series.target)
     plan = state.find(BackupPlan, backup.plan) if backup.plan else None
     return view_from(
@@ -147,5 +157,7 @@ def backup_view(state: ClusterState, series: BackupSeries, backup: Backup) -> Ba
         target=series.target,
         target_name="" if target is None else target.name,
         plan=backup.plan or None,
+        held_by=None if outlier is None else outlier.id,
+        held_until=outlier.judgement.until if outlier and outlier.judgement else None,
         plan_name=None if plan is None else plan.name,
     )

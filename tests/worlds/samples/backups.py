@@ -21,6 +21,15 @@ BACKUP = backups.Backup(
     took_s=3.5,
     plan="backup-plan-1",
     many_moments=True,
+    judgement=backups.Judgement(
+        verdict=backups.Verdict.UNUSUAL,
+        reason="a disk was read in full",
+        usual_read_bytes=2,
+        usual_kept_bytes=1,
+        holds=("backup-0",),
+        until=AT,
+        accepted=True,
+    ),
     missing_disks=("vdx (extra.qcow2)",),
     verification=backups.Verification(
         at=AT, booted=True, problem="no console output", screenshot="backup-1.png"
@@ -38,6 +47,7 @@ BACKUPS: tuple[Struct, ...] = (
         base_change=4,
         failure=backups.BackupFailure(at=AT, code="target_full", detail="it is full", count=2),
         expired=True,
+        history=(backups.Increment(2, 1, 86400),),
     ),
     backups.Vault(
         id="vault-1",

@@ -319,6 +319,7 @@ export interface Answers {
   "GET /backups/{}": BackupView;
   "DELETE /backups/{}": BackupView;
   "POST /backups/{}/actions/restore": OperationView | PlanView;
+  "POST /backups/{}/actions/accept": BackupView;
   "POST /backups/{}/actions/verify": OperationView;
   "GET /standby-summary": StandbySummary;
   "GET /vms/{}/standby": VmCopiesView;
@@ -1085,7 +1086,9 @@ export interface BackupTargetView {
  * `check_failure`: the last verifications could not run, which says nothing about the backup.
  * `many_moments`: an import's copy of a running guest, which is not crash-consistent and can be
  * tested but not restored. `missing_disks`: the backup lacks these disks, which another tool had
- * attached to the guest.
+ * attached to the guest. `judgement` is null for a backup that was not compared with earlier
+ * ones yet. `held_by`: this backup cannot be deleted until that unusual one, which may be
+ * itself, is accepted, or before `held_until`.
  */
 export interface BackupView {
   id: string;
@@ -1110,6 +1113,9 @@ export interface BackupView {
   check_failure: BackupFailure | null;
   many_moments: boolean;
   missing_disks: string[];
+  judgement: Judgement | null;
+  held_by: string | null;
+  held_until: string | null;
 }
 
 export type BatchActionInput = "backup" | "delete" | "label" | "migrate" | "pause" | "protect" | "reboot" | "reset" | "resume" | "shutdown" | "snapshot" | "start" | "stop" | "unprotect";
@@ -3859,6 +3865,21 @@ export interface JoinTokenView {
   created_by: string;
   expires_at: string;
   used_by: string;
+}
+
+/**
+ * How a backup compares with the earlier ones of its VM. `reason` is why it is not judged. An
+ * unusual backup `holds` the last ones before it: they are not deleted before `until`, unless it
+ * is `accepted`.
+ */
+export interface Judgement {
+  verdict: Verdict;
+  reason: string;
+  usual_read_bytes: number;
+  usual_kept_bytes: number;
+  holds: string[];
+  until: string | null;
+  accepted: boolean;
 }
 
 /** A plan's retention: the number of latest, daily, weekly and monthly backups to keep. */
@@ -8680,6 +8701,8 @@ export interface VaultView {
   expires_at: string | null;
   problem: string | null;
 }
+
+export type Verdict = "not_judged" | "unknown" | "unusual" | "usual";
 
 /**
  * `booted`: a test VM from the backup started and responded; some guests cannot respond.

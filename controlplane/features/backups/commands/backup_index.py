@@ -9,11 +9,23 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level, require_level
+from controlplane.features.backups.anomaly import accepted, held_backups, judged
+from shared.derived.backup_coverage import is_outlier, open_outliers
 from shared.errors import NotFound, StateConflict
 from shared.journals.backups import RestoreJournal, VerifyJournal
 from shared.journals.exports import ExportJournal
 from shared.model import Operation, Problem, Vm
-from shared.records.backups import Backup, BackupFailure, BackupSeries, BackupTarget, Verification
+from shared.records.backups import (
+    BACKUPS_MAX,
+    Backup,
+    BackupFailure,
+    BackupSeries,
+    BackupTarget,
+    Verdict,
+    Verification,
+)
+from shared.text.units import MIB
 
 # The journals of operations that may read a backup, which must not be deleted meanwhile.
 ReadingJournal = RestoreJournal | VerifyJournal | ExportJournal
@@ -61,6 +73,63 @@ class ForgetBackup(Struct, frozen=True, kw_only=True, tag="forget_backup"):
             base = "" if series.base == backup.id else series.base
             transaction.put(replace(series, backups=left, base=base))
         return backup.id
+
+
+class AcceptBackup(Struct, frozen=True, kw_only=True, tag="accept_backup"):
+    """Ends the alert and the hold of an unusual backup. Returns its id.
+
+    A repeated request does nothing. Raises NotFound, UpgradeUnfinished, StateConflict.
+    """
+
+    source: Source
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, REVIEW_LEVEL, "accepting a backup")
+        series, backup = backup_in(transaction, self.source)
+        if backup.judgement is None or backup.judgement.verdict is not Verdict.UNUSUAL:
+            names = ", ".join(each.id for each in open_outliers(series.backups, transaction.now))
+            hint = f"; unusual backups of {series.vm_name!r}: {names}" if names else ""
+            raise StateConflict(f"{backup.id} is not unusual, so there is nothing to accept{hint}")
+        if is_outlier(backup):
+            transaction.put(accepted(series, backup))
+            transaction.audit("backup.accept", backup.id, self.by, series.tenant)
+            _announce(transaction, "backup.accepted", series, backup, self.by)
+        return backup.id
+
+
+def put_judged(transaction: Transaction, series: BackupSeries, now: datetime | None = None) -> None:
+    """Write a series with verdicts on its new backups; ``now`` is as for ``judged``.
+
+    Of more than BACKUPS_MAX, the oldest ones that are not held leave the index.
+    """
+    new = {each.id for each in series.backups if each.judgement is None}
+    if has_level(transaction, REVIEW_LEVEL):
+        series = judged(series, now)
+    held = held_backups(series.backups, transaction.now)
+    if now is None and (excess := len(series.backups) - BACKUPS_MAX) > 0:
+        dropped = set([each.id for each in series.backups if each.id not in held][:excess])
+        series = replace(series, backups=tuple(b for b in series.backups if b.id not in dropped))
+    transaction.put(series)
+    for outlier in open_outliers(series.backups, transaction.now)[-1:]:
+        if outlier.id in new:
+            _announce(transaction, "backup.unusual", series, outlier, Author("leader"))
+
+
+def _announce(
+    transaction: Transaction, kind: str, series: BackupSeries, backup: Backup, by: Author
+) -> None:
+    read, kept = backup.read_bytes // MIB, backup.kept_bytes // MIB
+    detail = f"it read {read} MiB of {series.vm_name}, and added {kept} MiB to the target"
+    transaction.event(
+        kind,
+        backup.id,
+        by,
+        tenant=series.tenant,
+        vm=series.vm,
+        vm_name=series.vm_name,
+        detail=detail,
+    )
 
 
 def backup_in(transaction: Transaction, source: Source) -> tuple[BackupSeries, Backup]:

@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.features.backups.commands.backup_index import put_judged
 from shared.errors import InUse, NameTaken, StateConflict
 from shared.messages.vault import FoundSeries
 from shared.model import DEFAULT_TENANT, Vm
 from shared.records.backups import (
-    BACKUPS_MAX,
     TARGETS_MAX,
     Backup,
     BackupPlan,
@@ -125,7 +125,8 @@ class IndexBackups(Struct, frozen=True, kw_only=True, tag="index_backups"):
             )
             backups = _merged(record.backups, found.backups, self.as_of)
             has_base = any(backup.id == record.base for backup in backups)
-            transaction.put(replace(record, backups=backups, base=record.base if has_base else ""))
+            base = record.base if has_base else ""
+            put_judged(transaction, replace(record, backups=backups, base=base))
         return target.id
 
 
@@ -164,7 +165,7 @@ def _merged(
     before = {each.id: each for each in known}
     there = {each.id: before.get(each.id, each) for each in found}
     there |= {each.id: each for each in known if each.at >= as_of}
-    return tuple(sorted(there.values(), key=lambda each: (each.at, each.id))[-BACKUPS_MAX:])
+    return tuple(sorted(there.values(), key=lambda each: (each.at, each.id)))
 
 
 def _check_place(transaction: Transaction, target_id: str, vault_id: str, url: str) -> None:

@@ -19,7 +19,7 @@ from controlplane.commands.tpm import save_for_snapshot
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.backup_claims import backup_blocker, free_vm, reason_to_wait
-from controlplane.features.backups.commands.backup_index import counted_failure
+from controlplane.features.backups.commands.backup_index import counted_failure, put_judged
 from shared.derived.maintenance import work_ban
 from shared.derived.vm_properties import (
     AS_RECORDED,
@@ -240,15 +240,14 @@ def add_backup(made: Backup) -> Effect:
         )
         series = _series(transaction, vm, journal.target)
         others = tuple(each for each in series.backups if each.id != backup.id)
-        transaction.put(
-            replace(
-                series,
-                backups=tuple(sorted((*others, backup), key=lambda each: each.id)),
-                base=backup.id,
-                base_change=journal.change,
-                failure=failure,
-            )
+        series = replace(
+            series,
+            backups=tuple(sorted((*others, backup), key=lambda each: each.id)),
+            base=backup.id,
+            base_change=journal.change,
+            failure=failure,
         )
+        put_judged(transaction, series, transaction.now)
         transaction.event(
             "vm.backed_up",
             vm.id,

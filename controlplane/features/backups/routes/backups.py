@@ -39,6 +39,11 @@ ROUTES: tuple[Route, ...] = (
         plan=restores.plan_restore,
     ),
     post(
+        f"{_BACKUP}/actions/accept",
+        backup_list.accept_backup,
+        "Accept an unusual backup, which ends its alert and its hold on earlier backups",
+    ),
+    post(
         f"{_BACKUP}/actions/verify",
         verification.verify_backup,
         "Verify a backup: read all data, and optionally boot a test VM without a network",

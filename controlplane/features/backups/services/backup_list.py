@@ -12,7 +12,12 @@ from typing import TypeVar
 
 import msgspec
 
-from controlplane.features.backups.commands.backup_index import ForgetBackup, Source, why_absent
+from controlplane.features.backups.commands.backup_index import (
+    AcceptBackup,
+    ForgetBackup,
+    Source,
+    why_absent,
+)
 from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from controlplane.features.backups.schemas import (
     BackupList,
@@ -75,9 +80,9 @@ async def list_backups(context: Context, principal: Principal, query: BackupQuer
             newest += ((each.id, each, series) for each in last)
     page = heapq.nlargest(query.limit + 1, newest, key=_id)
     more = len(page) > query.limit
-    page = page[: query.limit]
+    page, now = page[: query.limit], context.clock.now()
     return BackupList(
-        items=tuple(backup_view(state, series, backup) for _, backup, series in page),
+        items=tuple(backup_view(state, series, backup, now) for _, backup, series in page),
         next_cursor=here.cursor(page[-1][0]) if more else None,
         revision=str(here.at),
     )
@@ -86,7 +91,8 @@ async def list_backups(context: Context, principal: Principal, query: BackupQuer
 @needs(Permission.VMS_READ)
 async def get_backup(context: Context, principal: Principal, reference: str) -> BackupView:
     """Return one backup. Raises Forbidden, NotFound."""
-    return backup_view(context.state, *await find_backup(context, principal, reference))
+    series, backup = await find_backup(context, principal, reference)
+    return backup_view(context.state, series, backup, context.clock.now())
 
 
 @needs(Permission.VMS_CONSOLE)
@@ -110,10 +116,16 @@ async def get_screenshot(context: Context, principal: Principal, reference: str)
 async def delete_backup(context: Context, principal: Principal, reference: str) -> BackupView:
     """Delete a backup from its target and return it.
 
-    Raises Forbidden, NotFound, Unavailable; StateConflict while something reads it, or if the vault
-    keeps it, since it is too young.
+    Raises Forbidden, NotFound, Unavailable; StateConflict while something reads or holds it, or if
+    the vault keeps it, since it is too young.
     """
     series, backup = await find_backup(context, principal, reference)
+    view = backup_view(context.state, series, backup, context.clock.now())
+    if view.held_by is not None:
+        raise StateConflict(
+            f"{backup.id} is held, because {view.held_by} is unusual: check that the files of "
+            f"{view.vm_name!r} are intact, then run `novacron backup accept {view.held_by}`"
+        )
     source = Source(series=series.id, backup=backup.id)
     command = ForgetBackup(source=source, by=principal.author)
     await dry_run(context, command)  # Nothing may be deleted that is being read.
@@ -121,9 +133,21 @@ async def delete_backup(context: Context, principal: Principal, reference: str) 
     answer = await ask_vault(context, series.target, request, BackupsDeleted, DELETE_LIMIT_S)
     if why := answer.kept.get(backup.id):
         raise StateConflict(f"the vault refuses to delete {backup.id}: {why}")
-    view = backup_view(context.state, series, backup)
     await context.execute(command)
     return view
+
+
+@needs(Permission.VMS_WRITE)
+async def accept_backup(context: Context, principal: Principal, reference: str) -> BackupView:
+    """Accept an unusual backup and return it.
+
+    Raises Forbidden, NotFound, StateConflict, UpgradeUnfinished, and what committing raises.
+    """
+    series, backup = await find_backup(context, principal, reference)
+    source = Source(series=series.id, backup=backup.id)
+    await context.execute(AcceptBackup(source=source, by=principal.author))
+    series, backup = await find_backup(context, principal, reference)
+    return backup_view(context.state, series, backup, context.clock.now())
 
 
 async def find_backup(

@@ -18,6 +18,7 @@ CHECKED = """
 """
 # They change nothing of a VM that a rule can read. They are tested like the others, to no effect.
 NO_VM_CHANGE = """
+    accept_backup
     accept_fault add_admin_token add_cell add_placement_rule add_silence add_ssh_key add_trust
     apply_directory approve_node attach_floating_ip begin_second_factor change_account
     change_admission_rule change_backup_plan change_cell change_cloud change_event_rule

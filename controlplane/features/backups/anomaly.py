@@ -1,0 +1,116 @@
+"""Compares each incremental backup with the earlier ones of its VM in the same target. Pure.
+
+Encryption rewrites much of a disk with data that neither compresses nor deduplicates. The limits
+are from the experiment in ``tests/vault/test_unusual_backups.py``.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from datetime import datetime, timedelta
+from statistics import median
+
+from msgspec.structs import replace
+
+from shared.derived.backup_coverage import is_bad, is_outlier, open_outliers
+from shared.records.backups import Backup, BackupMode, BackupSeries, Increment, Judgement, Verdict
+from shared.text.units import MIB
+
+HISTORY_MIN, HISTORY_MAX = 5, 21
+# An outlier reads and adds so many times the median, and adds at least ADDED_MIN_BYTES.
+READ_FACTOR, ADDED_FACTOR = 3, 5
+ADDED_MIN_BYTES = 32 * MIB
+# Data does not compress if the target keeps this part of what was read.
+DENSE = 0.65
+# A longer gap allows more changes, but a VM that was off for months has made none.
+GAP_FACTOR_MAX = 4.0
+HOLD = timedelta(days=30)
+# An endless row of outliers must not fill the series.
+HOLDS_MAX = 5
+
+
+def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
+    """Return a series with a verdict for each backup that had none.
+
+    ``now`` is given with a new backup, whose hold is then not shortened by a slow vault clock.
+    """
+    backups, history = list(series.backups), series.history
+    for position, backup in enumerate(backups):
+        if backup.judgement is not None:
+            continue
+        earlier = backups[:position]
+        gap_s = (backup.at - earlier[-1].at).total_seconds() if earlier else 0
+        increment = Increment(backup.read_bytes, backup.kept_bytes, max(0, int(gap_s)))
+        if backup.mode is not BackupMode.INCREMENTAL or backup.why_full:
+            found = _not_judged("a disk was read in full")
+        elif (found := judge(increment, history)).verdict is Verdict.UNUSUAL:
+            since = max(backup.at, now) if now and backup.id == series.base else backup.at
+            found = replace(found, holds=_to_hold(earlier, backup.at), until=since + HOLD)
+        else:
+            history = (*history, increment)[-HISTORY_MAX:]
+        backups[position] = replace(backup, judgement=found)
+    return replace(series, backups=tuple(backups), history=history)
+
+
+def judge(new: Increment, history: Sequence[Increment]) -> Judgement:
+    """Return the verdict on an incremental backup, with the medians that it was compared with."""
+    if len(history) < HISTORY_MIN:
+        return _not_judged(f"fewer than {HISTORY_MIN} earlier incremental backups")
+    if 2 * sum(map(_is_dense, history)) > len(history):
+        return _not_judged("the VM's data does not compress")
+    gaps = new.gap_s / max(1, median(each.gap_s for each in history))
+    scale = min(max(1.0, gaps), GAP_FACTOR_MAX)
+    read = int(scale * median(each.read_bytes for each in history))
+    kept = int(scale * median(each.kept_bytes for each in history))
+    is_unusual = (
+        new.read_bytes >= READ_FACTOR * read
+        and new.kept_bytes >= max(ADDED_FACTOR * kept, ADDED_MIN_BYTES)
+        and _is_dense(new)
+    )
+    verdict = Verdict.UNUSUAL if is_unusual else Verdict.USUAL
+    return Judgement(verdict=verdict, usual_read_bytes=read, usual_kept_bytes=kept)
+
+
+def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
+    """Return a series in which an outlier holds nothing, and is part of the history."""
+    assert outlier.judgement is not None, "an outlier has a verdict"
+    after = replace(outlier, judgement=replace(outlier.judgement, accepted=True))
+    gap_s = int(median([each.gap_s for each in series.history] or [0]))
+    history = (*series.history, Increment(outlier.read_bytes, outlier.kept_bytes, gap_s))
+    return replace(
+        series,
+        backups=tuple(after if each.id == outlier.id else each for each in series.backups),
+        history=history[-HISTORY_MAX:],
+    )
+
+
+def held_backups(backups: Sequence[Backup], now: datetime) -> dict[str, Backup]:
+    """Return the ids of the backups that must not be deleted, each with its last outlier.
+
+    The first and the last outlier stay too: they carry the hold. Those in between may be pruned,
+    since each outlier takes over the holds of the one before.
+    """
+    outliers = open_outliers(backups, now)
+    held = {each.id: each for each in (*outliers[:1], *outliers[-1:])}
+    return held | {name: each for each in outliers for name in _holds(each)}
+
+
+def _to_hold(earlier: Sequence[Backup], at: datetime) -> tuple[str, ...]:
+    """Return what is held already, and the last backup before an outlier that may be good."""
+    inherited = [name for each in open_outliers(earlier, at)[-1:] for name in _holds(each)]
+    others = [each for each in earlier if not is_outlier(each)]
+    good = [each for each in others if not (is_bad(each) or each.missing_disks)]
+    last = [each.id for each in (good or others)[-1:]]
+    return tuple(dict.fromkeys((*inherited[: HOLDS_MAX - 1], *last)))
+
+
+def _holds(outlier: Backup) -> tuple[str, ...]:
+    return () if outlier.judgement is None else outlier.judgement.holds
+
+
+def _is_dense(increment: Increment) -> bool:
+    return increment.kept_bytes >= DENSE * increment.read_bytes > 0
+
+
+def _not_judged(reason: str) -> Judgement:
+    return Judgement(verdict=Verdict.NOT_JUDGED, reason=reason)
