@@ -244,8 +244,12 @@ class Ceph:
         run(*self._with_daemons, "kill", f"-{number.value}", self._pid_of(daemon))
 
     def _run_daemon(self, daemon: Daemon, *arguments: str) -> None:
-        command = (f"ceph-{daemon}", "--conf", str(self.config), "-i", _IDS[daemon], *arguments)
-        output = self.root / f"{daemon}.out"
+        self.run_among_daemons(f"ceph-{daemon}", "-i", _IDS[daemon], *arguments)
+
+    def run_among_daemons(self, program: str, *arguments: str) -> None:
+        """Run a program of Ceph; a daemon that it leaves ends with the cluster."""
+        command = (program, "--conf", str(self.config), *arguments)
+        output = self.root / f"{program.removeprefix('ceph-')}.out"
         with output.open("w") as log:
             done = subprocess.run(
                 [*self._with_daemons, *command],

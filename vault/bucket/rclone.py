@@ -1,0 +1,95 @@
+"""Runs rclone, which inherits no settings, and dies with the process that started it."""
+
+from __future__ import annotations
+
+import ctypes
+import json
+import os
+import shutil
+import signal
+import subprocess
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+
+from vault.bucket.port import Progress
+from vault.engine.faults import Fault
+
+_PR_SET_PDEATHSIG = 1
+_SETTINGS = {
+    "CONFIG": os.devnull,
+    "FILES_FROM_RAW": "-",
+    "COPY_LINKS": "true",
+    "USE_JSON_LOG": "true",
+    "STATS": "1s",
+    "STATS_LOG_LEVEL": "NOTICE",
+    # The next round is the retry.
+    "RETRIES": "1",
+    "LOW_LEVEL_RETRIES": "4",
+    "CONTIMEOUT": "20s",
+    "TIMEOUT": "2m",
+    # Not after a transfer: an ETag is no MD5 under some encryption. The server checks the MD5 of
+    # each upload, and a recovery the SHA-256 of each file.
+    "IGNORE_CHECKSUM": "true",
+    # 4 files with 2 parts each. rclone enlarges the parts of a file that would have over 10,000.
+    "TRANSFERS": "4",
+    "BUFFER_SIZE": "2M",
+    "S3_UPLOAD_CUTOFF": "64M",
+    "S3_CHUNK_SIZE": "8M",
+    "S3_UPLOAD_CONCURRENCY": "2",
+    "S3_NO_CHECK_BUCKET": "true",
+    "S3_ENV_AUTH": "false",
+}
+
+
+def program() -> str:
+    """Raises Fault."""
+    if (found := shutil.which("rclone")) is None:
+        raise Fault("no_rclone", "rclone is not installed on this machine: apt install rclone")
+    return found
+
+
+def copy(
+    source: str, to: str, keys: Sequence[str], settings: Mapping[str, str], progress: Progress
+) -> str | None:
+    """Return rclone's first error if it has failed."""
+    environment = {f"RCLONE_{name}": value for name, value in {**_SETTINGS, **settings}.items()}
+    environment |= {n: os.environ[n] for n in ("SSL_CERT_FILE", "SSL_CERT_DIR") if n in os.environ}
+    environment |= {"HOME": "/nonexistent", "AWS_EC2_METADATA_DISABLED": "true"}
+    error = last = ""
+    with tempfile.TemporaryFile() as names:
+        names.writelines(f"{key}\n".encode() for key in keys)
+        names.seek(0)
+        with subprocess.Popen(
+            [program(), "copy", source, to],
+            stdin=names,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.PIPE,
+            env=environment,
+            preexec_fn=_dying_with(os.getpid()),  # noqa: PLW1509 - it takes no lock
+        ) as process:
+            try:
+                for line in process.stderr or ():
+                    try:
+                        entry = json.loads(line)
+                    except ValueError:
+                        entry = {"msg": line.decode(errors="replace")}
+                    if "stats" in entry:
+                        progress(entry["stats"]["bytes"], entry["stats"]["totalBytes"])
+                    else:
+                        last = entry["msg"]
+                        error = error or (last if entry.get("level") == "error" else "")
+            except BaseException:
+                process.kill()
+                raise
+    return (error or last or f"status {process.returncode}") if process.returncode else None
+
+
+def _dying_with(parent: int) -> Callable[[], None]:
+    """Not by setpriv, which needs a system call that the vault's unit forbids."""
+    prctl = ctypes.CDLL(None).prctl
+
+    def prepare() -> None:
+        if prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0) or os.getppid() != parent:
+            os._exit(1)
+
+    return prepare
