@@ -60,6 +60,12 @@ def _extract() -> CommandFunctions:
     return recovery.add_extract_arguments, recovery.extract
 
 
+def _fetch() -> CommandFunctions:
+    from vault.copies import fetch
+
+    return fetch.add_arguments, fetch.fetch
+
+
 VERBS = (
     Verb(name="join", about="join this vault to a cluster, with a join token", load=_join),
     Verb(name="doctor", about="diagnose problems with this vault", load=_doctor),
@@ -71,6 +77,7 @@ COMMANDS = (
         about="extract the disks of a backup to files, without a cluster",
         load=_extract,
     ),
+    Command(name="fetch", about="download a target from a bucket, without a cluster", load=_fetch),
 )
 
 
@@ -109,6 +116,7 @@ async def serve(config: VaultConfig, load: Callable[[], VaultConfig]) -> None:
             systemd.ending()
             listener.stop()
             vault.sources.stop()
+            vault.copies.stop()
             engines.stop()
 
 

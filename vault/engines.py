@@ -147,6 +147,8 @@ class Engines:
         self._failed: set[str] = set()
         self._free_again_s: dict[str, float] = {}
         self._running: set[Engine] = set()
+        # Gets a target's URL after an engine has ended that may have written there.
+        self.on_change: Callable[[str], None] = lambda _: None
         self._lock = threading.Lock()
 
     def start(self, order: Order, report: Report, *descriptors: int) -> Engine:
@@ -155,7 +157,8 @@ class Engines:
         An engine that only frees space is preempted by any other job in its repository.
         """
         with self._lock:
-            if len(self._running) >= ENGINES_MAX:
+            # A target has one upload at most, which takes no backup's place.
+            if sum(each.order["do"] != "upload" for each in self._running) >= ENGINES_MAX:
                 raise Overloaded(f"the vault is already running {ENGINES_MAX} jobs: retry later")
             repository = _repository(order)
             tidying = [
@@ -252,10 +255,14 @@ class Engines:
         left = unfinished.Unfinished(*engine.repository)
         if engine.saves and not is_stopping and unfinished.is_marked(self._home, left):
             self._free(left, engine.order["passphrase"])
+        if engine.order["do"] in ("save", "copy", "keep_file", "delete", "free"):
+            self.on_change(engine.order["url"])
 
 
 def _repository(order: Order) -> tuple[str, str]:
     """Return the target's URL and the VM whose backups are there; without one, it is empty."""
+    if "bucket" in order:  # It preempts no other work, and none waits for its end.
+        return order["url"], f".{order['do']}"
     return order["url"], str(order.get("vm", ""))
 
 

@@ -138,6 +138,10 @@ def _record_files(record: str) -> Iterator[tuple[str, bytes]]:
 
 def _add_target(parser: argparse.ArgumentParser) -> None:
     parser.add_argument("url", help="the target: a directory, or ssh://user@name/directory")
+    add_passphrase(parser)
+
+
+def add_passphrase(parser: argparse.ArgumentParser) -> None:
     parser.add_argument(
         "--passphrase-file",
         required=True,

@@ -14,7 +14,6 @@ from typing import Any
 
 import msgspec
 from msgspec import Struct
-from msgspec.structs import replace
 
 from shared.errors import (
     FieldError,
@@ -22,6 +21,7 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
+from shared.messages.buckets import FetchCopy, ReadCopy, SetCopy, StopCopy
 from shared.messages.source_calls import (
     CopyDisks,
     InspectGuests,
@@ -61,6 +61,7 @@ from shared.records.backups import Backup
 from shared.runtime.clock import Clock
 from shared.runtime.ids import ALPHABET
 from shared.version import VERSION
+from vault.copies.calls import Copies
 from vault.engine.order_types import Access, CopyOrder, JobOrder, Order
 from vault.engines import ANSWER_LIMIT_S, Engines
 from vault.faults import EngineFault, error_of_input, error_of_job
@@ -106,6 +107,7 @@ class VaultService:
         self._targets = TargetFiles(state_dir / "targets")
         self.watch = TargetWatch(self._targets, engines, clock)
         self.jobs = Jobs(engines, state_dir / "works", clock, self._order_of)
+        self.copies = Copies(self._targets, engines, state_dir, min_age_days, clock)
         self._routes = SourceRoutes(state_dir / ".ssh")
         self.sources = Sources(self._routes, state_dir / "sources", clock)
         # By URL: when a target was searched for leftovers.
@@ -126,6 +128,10 @@ class VaultService:
             KeepFile: self._keep_file,
             ReadFile: self._read_file,
             CopyDisks: self._copy,
+            SetCopy: self.copies.set_copy,
+            StopCopy: self.copies.stop_copy,
+            ReadCopy: self.copies.read_copy,
+            FetchCopy: self.copies.fetch_copy,
             **dict.fromkeys(
                 (ReadHostKey, ListVms, InspectGuests, ShutDownGuest, LockGuest, ReleaseGuest),
                 self.sources.answer,
@@ -165,7 +171,7 @@ class VaultService:
             version=VERSION,
             at=self._clock.now(),
             min_age_days=self._min_age_days,
-            targets=self.watch.states(),
+            targets=tuple(map(self.copies.with_copy, self.watch.states())),
         )
 
     def _make_target(self, asked: MakeTarget) -> TargetMade:
@@ -221,6 +227,7 @@ class VaultService:
         try:
             found = self._engines.ask({"do": "adopt", **known.access}, limit_s=None)
             self._targets.put(known)
+            self.copies.end_dropped()
             series = tuple(
                 _series(vm, entries) for vm, entries in found["series"].items() if entries
             )
@@ -234,6 +241,7 @@ class VaultService:
 
     def _forget_target(self, asked: ForgetTarget) -> Accepted:
         self._targets.forget(asked.target)
+        self.copies.end_dropped()
         return Accepted()
 
     def _save(self, asked: SaveDisks) -> VaultAnswer:
@@ -248,7 +256,7 @@ class VaultService:
     def _backup_status(self, asked: SaveDisks | CopyDisks) -> VaultAnswer:
         known = self._targets.get(asked.target)
         if not known.is_used:
-            self._targets.put(replace(known, is_used=True))
+            self._targets.change(known.target, is_used=True)
         return self._check(asked.backup, asked)
 
     def _check(self, job_id: str, asked: EngineRequest) -> VaultAnswer:
@@ -258,6 +266,7 @@ class VaultService:
     def _end_job(self, asked: EndJob) -> Accepted:
         check_ids(work=asked.work)
         self.jobs.end(asked.work)
+        self.copies.end_fetch(asked.work)
         return Accepted()
 
     def _read_record(self, asked: ReadRecord) -> RecordRead:
@@ -290,7 +299,7 @@ class VaultService:
         check_file(asked.kind, asked.name)
         known = self._targets.get(asked.target)
         if not known.is_used:
-            self._targets.put(replace(known, is_used=True))
+            self._targets.change(known.target, is_used=True)
         retention = asked.retention or FileRetention()
         self._ask(
             {

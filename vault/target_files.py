@@ -4,12 +4,17 @@ from __future__ import annotations
 
 import logging
 import threading
+from datetime import datetime
 from pathlib import Path, PurePosixPath
+from typing import Any
 
 import msgspec
 from msgspec import Struct
+from msgspec.structs import replace
 
 from shared.errors import FieldError, NotFound, ValidationFailed
+from shared.messages.buckets import BucketKey
+from shared.parts.cluster.buckets import BucketPlace
 from shared.runtime import durable_files
 from vault.engine.order_types import Access
 
@@ -21,6 +26,17 @@ _SUFFIX = ".json"
 _FORGOTTEN = ".forgotten"
 
 
+class CopySettings(Struct, frozen=True, kw_only=True):
+    """A target's copy in a bucket, as ``SetCopy`` has set it up at ``since``."""
+
+    place: BucketPlace
+    key: BucketKey
+    vault: str
+    since: datetime
+    mib_per_s: int = 0
+    allow_unprotected: bool = False
+
+
 class KnownTarget(Struct, frozen=True, kw_only=True):
     """``is_used``: it has backups, so that its passphrase is not given away any more."""
 
@@ -28,6 +44,7 @@ class KnownTarget(Struct, frozen=True, kw_only=True):
     url: str
     passphrase: str
     is_used: bool = False
+    copy: CopySettings | None = None
 
     @property
     def access(self) -> Access:
@@ -43,7 +60,7 @@ class TargetFiles:
 
     def __init__(self, directory: Path) -> None:
         self._directory = directory
-        self._lock = threading.Lock()
+        self._lock = threading.RLock()
         self._known: dict[str, KnownTarget] = {}
         directory.mkdir(mode=0o700, parents=True, exist_ok=True)
         for path in sorted(directory.glob(f"*{_SUFFIX}")):
@@ -82,10 +99,18 @@ class TargetFiles:
                     del self._known[other.target]
                     self._path(other.target).unlink(missing_ok=True)
 
-    def forget(self, target: str) -> None:
-        """Forget a target; its file stays for people, under another name."""
+    def change(self, target: str, **changes: Any) -> None:
+        """Store some fields of a target. Raises NotFound, OSError."""
         with self._lock:
-            if self._known.pop(target, None) is not None:
+            self.put(replace(self.get(target), **changes))
+
+    def forget(self, target: str) -> None:
+        """Forget a target; its file stays for people, under another name and without a key."""
+        with self._lock:
+            if (known := self._known.get(target)) is not None:
+                if known.copy is not None:
+                    self.change(target, copy=None)
+                del self._known[target]
                 path = self._path(target)
                 path.replace(path.with_suffix(_FORGOTTEN))
 
@@ -95,7 +120,7 @@ class TargetFiles:
             self._known.pop(target, None)
             self._path(target).unlink(missing_ok=True)
 
-    def check_place(self, url: str, state_dir: Path) -> None:
+    def check_place(self, url: str, state_dir: Path, pointer: str = "/url") -> None:
         """Raise ValidationFailed for a URL within another target, around one, or among the vault's
         own files.
         """
@@ -104,7 +129,7 @@ class TargetFiles:
         for other, whose in in_use.items():
             if _overlap(url, other):
                 message = f"{url} overlaps with {other}, the location of {whose}"
-                raise ValidationFailed((FieldError("/url", "not_empty", message),))
+                raise ValidationFailed((FieldError(pointer, "not_empty", message),))
 
     def _path(self, target: str) -> Path:
         return self._directory / f"{target}{_SUFFIX}"

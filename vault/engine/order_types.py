@@ -149,6 +149,50 @@ class ExtractOrder(Access):
     allow_damaged: bool
 
 
+class BucketAccess(TypedDict):
+    url: str
+    endpoint: str
+    region: str
+    access_key_id: str
+    secret_access_key: str
+    mib_per_s: int
+
+
+class ClaimOrder(Access):
+    """Check a bucket, and unless ``dry_run`` make this vault its writer: see ``SetCopy``."""
+
+    do: Literal["claim"]
+    bucket: BucketAccess
+    vault: str
+    min_age_days: float
+    take_over: str
+    allow_unprotected: bool
+    dry_run: bool
+
+
+class UploadOrder(Access):
+    """One round. With ``compares``, the protection is checked too."""
+
+    do: Literal["upload"]
+    bucket: BucketAccess
+    vault: str
+    min_age_days: float
+    compares: bool
+    forgets_vanished: bool
+
+
+class FetchOrder(Access):
+    """``url`` is the directory to fill. ``is_repeated``: an earlier engine has found it empty."""
+
+    do: Literal["fetch"]
+    bucket: BucketAccess
+    at_s: float | None
+    only: Sequence[str]
+    dry_run: bool
+    is_repeated: bool
+
+
+BucketOrder = ClaimOrder | UploadOrder | FetchOrder
 JobOrder = SaveOrder | CopyOrder | OfferOrder | VerifyOrder
 Order = (
     TargetOrder
@@ -159,4 +203,5 @@ Order = (
     | RecordOrder
     | ExtractOrder
     | JobOrder
+    | BucketOrder
 )

@@ -54,6 +54,10 @@ def execute(order: Order, descriptors: list[int], channel: Channel) -> None:
         _reply(channel, {})
     elif order["do"] == "delete":
         _delete(place, order, channel)
+    elif order["do"] == "claim" or order["do"] == "upload" or order["do"] == "fetch":
+        from vault.engine.buckets import carry_out
+
+        _reply(channel, carry_out(order, channel.send))
     else:
         _reply(channel, _SHORT[order["do"]](place, order))
 
