@@ -50,7 +50,7 @@ class ReadCopy(Struct, frozen=True, kw_only=True, tag="read_copy"):
 
 class FetchCopy(Struct, frozen=True, kw_only=True, tag="fetch_copy"):
     """Begin to recover a copy into the directory ``to``, or poll that: answered with
-    ``VaultJobState``. ``work`` is the operation's id, and ``EndJob`` ends it. With ``dry_run``, it
+    ``VaultJobState``. ``work`` names the job, and ``EndJob`` ends it. With ``dry_run``, it
     is answered with ``FetchPlan``.
     """
 
@@ -64,6 +64,23 @@ class FetchCopy(Struct, frozen=True, kw_only=True, tag="fetch_copy"):
 
     def __repr__(self) -> str:
         return f"FetchCopy(work={self.work!r}, …)"
+
+
+class PollFetch(Struct, frozen=True, kw_only=True, tag="poll_fetch"):
+    """Poll a ``FetchCopy`` without its secrets, which only the vault's memory has. Answered with
+    ``VaultJobState``; refused with ``not_found`` if a restart has lost the job.
+    """
+
+    work: str
+
+
+class AdoptFetched(Struct, frozen=True, kw_only=True, tag="adopt_fetched"):
+    """As ``AdoptTarget``, with the directory and passphrase of a ``FetchCopy`` that is done. It can
+    be repeated until ``EndJob``.
+    """
+
+    work: str
+    target: str
 
 
 class CopyChecked(Struct, frozen=True, kw_only=True, tag="copy_checked"):
@@ -95,5 +112,5 @@ class FetchPlan(Struct, frozen=True, kw_only=True, tag="fetch_plan"):
     free_bytes: int
 
 
-BucketRequest = SetCopy | StopCopy | ReadCopy | FetchCopy
+BucketRequest = SetCopy | StopCopy | ReadCopy | FetchCopy | PollFetch | AdoptFetched
 BucketAnswer = CopyChecked | CopiedBackups | FetchPlan
