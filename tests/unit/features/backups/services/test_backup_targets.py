@@ -14,7 +14,13 @@ from controlplane.features.backups.commands.backup_targets import (
 from controlplane.features.backups.services.backup_adoption import AdoptedBackupTarget
 from shared.messages.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget
 from shared.model import DEFAULT_TENANT
-from shared.records.backups import Backup, BackupMode, BackupSeries, BackupTarget, Verification
+from shared.records.backups import (
+    Backup,
+    BackupMode,
+    BackupSeries,
+    BackupTarget,
+    Verification,
+)
 from tests.worlds.api.world import BORN
 from tests.worlds.features.backup_world import PASSPHRASE, is_away, world_with_vault
 
