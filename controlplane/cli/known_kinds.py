@@ -52,8 +52,8 @@ api_key.admin_created api_key.created api_key.deleted api_key.ending api_key.sto
 backup.accepted backup.check_failed backup.damaged backup.deleted backup.exported backup.unusual
 backup.verified
 backup_plan.changed backup_plan.created backup_plan.deleted
-backup_target.adopted backup_target.created backup_target.deleted backup_target.unusable
-backup_target.usable
+backup_target.adopted backup_target.copy_set backup_target.copy_stopped backup_target.created
+backup_target.deleted backup_target.unusable backup_target.usable
 cell.changed cell.created cell.deleted cell.joined cell.left
 cloud.changed cloud.created cloud.deleted
 cluster.backed_up cluster.certificate_failed cluster.certificate_issued cluster.certificate_removed
@@ -142,7 +142,8 @@ alert_route.create alert_route.delete alert_route.test
 api_key.create api_key.create_admin api_key.delete
 backup.accept backup.delete backup.download backup.export backup.verify
 backup_plan.change backup_plan.create backup_plan.delete
-backup_target.adopt backup_target.create backup_target.delete
+backup_target.adopt backup_target.copy backup_target.create backup_target.delete
+backup_target.recover backup_target.stop_copy
 cell.change cell.create cell.delete
 cloud.change cloud.create cloud.delete
 cluster.backup cluster.change_settings cluster.confirm_restore cluster.create_cell_token

@@ -87,7 +87,13 @@ _LISTED: dict[str, OnFirstUse | None] = {
             *("backups", "backup-summary", "last-backups", "vault-enrolments"),
             "vms/*/actions/backup",
         ),
-        sagas=("vm.backup", "vm.restore", "volume.restore", "backup.verify"),
+        sagas=(
+            "vm.backup",
+            "vm.restore",
+            "volume.restore",
+            "backup.verify",
+            "backup_target.recover",
+        ),
         ports=(VmBackups,),
     ),
     "standbys": OnFirstUse(

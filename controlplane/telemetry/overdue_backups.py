@@ -8,13 +8,15 @@ from datetime import datetime, timedelta
 
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.backup_coverage import covers, is_overdue, open_outliers
-from shared.records.backups import BackupPlan, BackupSeries, series_id
+from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, series_id
 from shared.text.units import MIB
 
 # Plans count in hours.
 PERIOD = timedelta(minutes=1)
 # VMs checked before yielding to the event loop: a few milliseconds.
 VMS_AT_ONCE, SERIES_AT_ONCE = 2000, 500
+# Two daily uploads may fail.
+COPY_LIMIT = timedelta(hours=50)
 
 
 class BackupWatch:
@@ -26,6 +28,22 @@ class BackupWatch:
         self._rows: Mapping[tuple[str, ...], float] = {}
         # As of the last ``measure``: the MiB that each first open outlier has added.
         self.unusual: Mapping[tuple[str, ...], float] = {}
+        self._copies_at: datetime | None = None
+        self._copies: Mapping[tuple[str, ...], float] = {}
+
+    def measure_copies(self, now: datetime) -> Mapping[tuple[str, ...], float]:
+        """Return by target with a copy how many backups have waited too long for the bucket."""
+        if self._copies_at is not None and self._copies_at <= now < self._copies_at + PERIOD:
+            return self._copies
+        targets = [stored.record for stored in self._state.all_of(BackupTarget)]
+        late: dict[tuple[str, ...], float] = {(it.name,): 0.0 for it in targets if it.copy}
+        due = now - COPY_LIMIT
+        names = {it.id: it.name for it in targets if it.copy and it.copy.since <= due}
+        for stored in self._state.all_of(BackupSeries) if names else ():
+            if name := names.get(stored.record.target):
+                late[name,] += sum(not it.off_site and it.at <= due for it in stored.record.backups)
+        self._copies_at, self._copies = now, late
+        return late
 
     async def measure(self, now: datetime) -> Mapping[tuple[str, ...], float]:
         """Return by plan how many VMs have had no good backup for too long, in some target."""

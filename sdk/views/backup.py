@@ -46,6 +46,38 @@ class BackupPlanView(Struct, frozen=True):
     next_at: datetime | None = None
 
 
+class BucketPlace(Struct, frozen=True):
+    url: str = ""
+    endpoint: str = ""
+    region: str = ""
+
+
+class Protection(Struct, frozen=True):
+    check: str = ""
+    verdict: str = ""
+    detail: str = ""
+
+
+class CopyFinding(Struct, frozen=True):
+    at: datetime | None = None
+    detail: str = ""
+
+
+class CopyState(Struct, frozen=True):
+    place: BucketPlace = BucketPlace()
+    since: datetime | None = None
+    mib_per_s: int = 0
+    allow_unprotected: bool = False
+    revision: str = ""
+    manifest_at: datetime | None = None
+    pending_bytes: int | None = None
+    stored_bytes: int | None = None
+    compared_at: datetime | None = None
+    protection: tuple[Protection, ...] = ()
+    problems: tuple[str, ...] = ()
+    findings: tuple[CopyFinding, ...] = ()
+
+
 class BackupTargetView(Secret, frozen=True):
     id: str = ""
     name: str = ""
@@ -55,6 +87,7 @@ class BackupTargetView(Secret, frozen=True):
     url: str = ""
     free_bytes: int | None = None
     problem: str | None = None
+    copy: CopyState | None = None
     passphrase: str | None = None
 
 
@@ -104,6 +137,7 @@ class BackupView(Struct, frozen=True):
     plan_name: str | None = None
     verification: Verification | None = None
     check_failure: BackupFailure | None = None
+    off_site: bool = False
     many_moments: bool = False
     missing_disks: tuple[str, ...] = ()
     judgement: Judgement | None = None
@@ -146,3 +180,21 @@ class BackupSummary(Struct, frozen=True):
 
 class LastBackups(Struct, frozen=True):
     vms: dict[str, datetime | None] = {}
+
+
+class BucketCopyPlan(Struct, frozen=True):
+    protection: tuple[Protection, ...] = ()
+    pending_bytes: int = 0
+
+
+class RecoveryPoint(Struct, frozen=True):
+    at: datetime | None = None
+    vault: str = ""
+    size_bytes: int = 0
+    backups: int = 0
+
+
+class BucketRecoveryPlan(Struct, frozen=True):
+    points: tuple[RecoveryPoint, ...] = ()
+    chosen: RecoveryPoint = RecoveryPoint()
+    free_bytes: int = 0

@@ -30,7 +30,9 @@ ENTRIES = (
     Routine("backup_target.adopted", "was adopted", console="was adopted with its backups"),
     Problem("backup_target.unusable", "is unusable", console="cannot be used", cause="detail"),
     Routine("backup_target.usable", "is usable", console="can be used again"),
-    Audited("backup_target", "adopt"),
+    Routine("backup_target.copy_set", "is copied to a bucket"),
+    Routine("backup_target.copy_stopped", "is no longer copied to a bucket"),
+    Audited("backup_target", "adopt copy recover stop_copy"),
     Resource("backup-plan", BackupPlan, read=CLUSTER_VIEWERS, write=CLUSTER_OPERATORS),
     Page("/backups", of="backup-plan"),
     Kind("backup", has_tenant=True),
@@ -70,5 +72,14 @@ ENTRIES = (
         # The plan says how long a VM may be without a backup.
         for_s=5 * MINUTE_S,
         summary="VMs with an overdue backup in plan {plan}: {value}",
+    ),
+    Figure("novacron_backups_not_copied", ("target",),
+           "Backups that have waited 50 hours for the copy of their target in a bucket."),
+    AlertRule(
+        name="backup_copy_overdue",
+        figure="novacron_backups_not_copied",
+        by=("target",),
+        for_s=5 * MINUTE_S,
+        summary="Backups in target {target} that are overdue for the bucket: {value}",
     ),
 )  # fmt: skip

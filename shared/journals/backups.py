@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import datetime
+
 from msgspec import Struct
 
 from shared.journals.imports import Handover
@@ -123,3 +125,16 @@ class VerifyJournal(Struct, frozen=True, kw_only=True, tag="verify_backup", gc=F
     damaged: bool = False
     screenshot: str = ""
     noted: bool = False
+
+
+class FetchJournal(Struct, frozen=True, kw_only=True, tag="fetch_copy", gc=False):
+    """The job ``work`` of ``vault`` downloads a copy to the directory ``to``, since ``at``. That
+    becomes the backup target with the id ``target`` and this ``name``.
+    """
+
+    work: str
+    target: str
+    name: str
+    vault: str
+    to: str
+    at: datetime

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from shared.journals.backups import BackupJournal, RestoreJournal, VerifyJournal
+from shared.journals.backups import BackupJournal, FetchJournal, RestoreJournal, VerifyJournal
 from shared.journals.clones import CloneJournal
 from shared.journals.exports import ExportJournal
 from shared.journals.fencing import FenceJournal, PoolFenceJournal
@@ -41,4 +41,5 @@ Journal = (
     | RecoveryJournal
     | PoolFenceJournal
     | WatchdogTestJournal
+    | FetchJournal
 )

@@ -12,6 +12,7 @@ from typing import Annotated
 from msgspec import Meta, Struct, field
 
 from shared.model import DEFAULT_TENANT, Record, Vm
+from shared.parts.cluster.buckets import CopyState
 from shared.parts.schedules import Schedule
 from shared.text.names import Labels, Name, OneLine
 from shared.text.open_enum import OpenEnum
@@ -89,6 +90,7 @@ class Backup(Struct, frozen=True, kw_only=True, gc=False):
     ``why_full`` is the reason why everything was read although an earlier backup exists.
     ``read_bytes`` were read from the disks, ``kept_bytes`` were added to the target. ``plan`` is
     the id of the plan that made it; without one, it stays until somebody deletes it.
+    ``off_site``: it is whole in the bucket that has its target's copy.
     ``check_failure``: it could not be checked since ``verification``, which proves nothing.
     ``many_moments``: it was copied from a guest at an import source while that ran, so that its
     parts do not fit together. ``missing_disks``: disks that the guest had and the backup lacks,
@@ -108,6 +110,7 @@ class Backup(Struct, frozen=True, kw_only=True, gc=False):
     plan: str = ""
     verification: Verification | None = None
     check_failure: BackupFailure | None = None
+    off_site: bool = False
     many_moments: bool = False
     missing_disks: tuple[str, ...] = ()
     judgement: Judgement | None = None
@@ -188,7 +191,7 @@ class BackupTarget(Record, frozen=True, kw_only=True):
     ``control_plane_at`` is the time of the control plane's last daily backup there, and
     ``control_plane_newest_at`` that of any; changes are backed up ``control_plane_interval_s``
     after that. ``disks`` are the physical disks below its directory, as the vault reports them;
-    None if unknown.
+    None if unknown. ``copy`` is its copy in a bucket, also as the vault reports it.
     """
 
     name: Name
@@ -201,6 +204,7 @@ class BackupTarget(Record, frozen=True, kw_only=True):
     control_plane_newest_at: datetime | None = None
     control_plane_interval_s: int = 0
     disks: tuple[str, ...] | None = None
+    copy: CopyState | None = None
 
 
 Count = Annotated[int, Meta(ge=0, le=BACKUPS_MAX)]

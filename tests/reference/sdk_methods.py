@@ -35,6 +35,7 @@ SAFE_TO_REPEAT = {
 # By the start of a method's name: how much longer than usual its response may take.
 EXTRA_TIMEOUTS_S = {
     "backup_targets.adopt": 900,  # reads the list of all backups
+    "backup_targets.copy": 600,  # lists the bucket
     "forecasts.": 150,  # places VMs until the cluster is full
     "import_sources.": 60,  # contacts the source
     "imports.": 60,

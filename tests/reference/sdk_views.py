@@ -14,6 +14,7 @@ import msgspec
 from msgspec import Struct, inspect
 
 from controlplane.api.stream import Place
+from controlplane.features.backups.services.copies import BucketCopyPlan, BucketRecoveryPlan
 from controlplane.features.clouds.schemas import CloudPlan
 from controlplane.features.exports.schemas import CapturePlan, ExportPlan
 from controlplane.features.federation.services.global_vms import CellPlanView
@@ -83,7 +84,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "webhook": ("DeadLetterList", "EventSinkView", "WebhookView"),
     "backup": (
         *("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
-        *("BackupSummary", "LastBackups"),
+        *("BackupSummary", "LastBackups", "BucketCopyPlan", "BucketRecoveryPlan"),
     ),
     "standby": ("StandbySummary", "StandbyView", "VmCopiesView", "VmNodeLossView"),
     "imports": ("HostKeyView", "ImportPlanView", "ImportSourceView", "ImportView"),
@@ -197,6 +198,8 @@ def _answers() -> list[type[Struct]]:
         PoolPlan,
         CloudPlan,
         CapturePlan,
+        BucketCopyPlan,
+        BucketRecoveryPlan,
         ExportPlan,
         CellPlanView,
         JoinPlan,

@@ -167,7 +167,7 @@ def _table(backups: Sequence[BackupView], now: datetime) -> Table:
         (
             each.id,
             each.vm_name,
-            each.target_name,
+            f"{each.target_name}, off-site" if each.off_site else each.target_name,
             out.age(each.at, now),
             f"{each.mode}, not consistent" if each.many_moments else each.mode,
             f"{each.size_gib} GiB{', incomplete' if each.missing_disks else ''}",
@@ -230,6 +230,7 @@ def _fields(seen: BackupView, now: datetime) -> list[tuple[str, str]]:
         ("Id", seen.id),
         ("VM", f"{seen.vm_name} ({seen.vm})"),
         ("Target", seen.target_name),
+        *([("Off-site", "yes")] if seen.off_site else []),
         ("Created", f"{out.stamp(seen.at)} ({out.age(seen.at, now)} ago), in {seen.took_s:.0f} s"),
         ("Disks", f"{', '.join(seen.disks)}: {seen.size_gib} GiB"),
         *([("Missing disks", ", ".join(seen.missing_disks))] if seen.missing_disks else []),

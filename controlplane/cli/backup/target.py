@@ -4,18 +4,22 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from datetime import datetime
+from typing import Any
 
 import click
 
+from controlplane.cli.backup import buckets
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.command_tree import example
+from controlplane.cli.core.dry_run import dry_run_option
 from controlplane.cli.core.invocation import (
     Invocation,
     confirm,
     for_each,
     output_option,
     pass_invocation,
+    wait_options,
     yes_option,
 )
 from controlplane.cli.core.listing import show_created
@@ -90,7 +94,17 @@ def create_target(
     help="File with the target's passphrase, - for standard input.  [default: ask]",
 )
 @_vault_option
+@click.option("--to", metavar="DIRECTORY", help="Empty directory on the vault for a bucket's copy.")
+@buckets.bucket_options
+@click.option(
+    "--at",
+    metavar="TIME",
+    callback=buckets.time_of,
+    help="Use the last recovery point up to this time.  [default: the newest]",
+)
+@dry_run_option
 @output_option
+@wait_options
 @pass_invocation
 def adopt_target(
     invocation: Invocation,
@@ -99,20 +113,37 @@ def adopt_target(
     passphrase_file: str | None,
     vault: str | None,
     form: str | None,
+    dry_run: bool,
+    no_wait: bool,
+    timeout: float | None,
+    **options: Any,
 ) -> None:
     """Attach an existing target and rescan its backups.
 
     Use this after losing a vault or the whole cluster. If the cluster already has a target named
     TARGET, the vault takes it over.
+
+    With s3://BUCKET/PREFIX as URL, the vault first downloads the copy there to the directory --to.
+    After an interruption, the same command continues. --dry-run lists the recovery points.
     """
+    is_bucket = url.startswith("s3://")
+    if not is_bucket:
+        others = {"dry_run": dry_run, "no_wait": no_wait, "timeout": timeout}
+        buckets.refuse_options(options | others, "only for a URL that begins with s3://")
+    elif passphrase_file == options["key_file"] == "-":
+        raise click.UsageError("only one of --key-file and --passphrase-file can be -")
+    body = buckets.bucket_body(url, options, "to") if is_bucket else {"url": url}
     if passphrase_file is None:
         if not invocation.terminal.stdin_is_tty:
             raise click.UsageError("stdin is not a terminal: use --passphrase-file")
         passphrase = invocation.terminal.ask(f"Passphrase for {name}", hidden=True)
     else:
         passphrase = read_given(passphrase_file).strip()
-    body = {"name": name, "url": url, "passphrase": passphrase}
+    body |= {"name": name, "passphrase": passphrase}
     body |= {} if vault is None else {"vault": vault}
+    if is_bucket:
+        buckets.recover_target(invocation, body, form, dry_run, no_wait, timeout)
+        return
     output = invocation.output(form)
     path = path_of("backup-targets", "actions", "adopt")
     with hinting_options(_OPTION_OF_POINTER):
@@ -173,7 +204,9 @@ def _fields(seen: BackupTargetView) -> list[tuple[str, str]]:
         ("Free", out.size(seen.free_bytes)),
         ("Problem", seen.problem or out.NOTHING),
         ("Created", out.stamp(seen.created_at)),
+        *(() if seen.copy is None else buckets.copy_fields(seen.copy)),
     ]
 
 
+backup_target.add_command(buckets.copy_target)
 add_list_commands(backup_target, "backup target", BackupTargetView, _table, _fields)

@@ -67,6 +67,8 @@ _WORDS = {
     "backup.export open": "opening the backup",
     "backup.export transfer": "sending disks",
     "backup.verify look": "waiting for the test VM to boot",
+    "backup_target.recover adopt": "reading the backups",
+    "backup_target.recover download": "downloading from the bucket",
     "image.capture clean": "cleaning the temporary clone",
     "image.capture open": "opening disks",
     "image.capture transfer": "copying disks",

@@ -11,12 +11,16 @@ from controlplane.services.issue import NAME, NAMES_MAX, Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state.cluster_state import ClusterState
 from shared.model import Node
+from shared.parts.cluster.buckets import Verdict
 from shared.parts.schedules import known_zone
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.text.addresses import host_and_port
 
 # Nothing renews a vault's certificate: somebody has to find the time for it.
 CERTIFICATE_WARNING = timedelta(days=60)
+# A vault compares each day.
+COMPARISON_LIMIT = timedelta(hours=50)
+FINDINGS_SHOWN = timedelta(days=7)
 
 
 def check_backups(state: ClusterState, now: datetime) -> Iterator[Issue]:
@@ -24,6 +28,7 @@ def check_backups(state: ClusterState, now: datetime) -> Iterator[Issue]:
         yield from _vault(vault.record, now)
     for target in state.all_of(BackupTarget):
         yield from _target(target.record)
+        yield from _copy(target.record, now)
         yield from _shared_disk(state, target.record)
     yield from _incomplete(state)
     for plan in state.all_of(BackupPlan):
@@ -154,6 +159,50 @@ def _shared_disk(state: ClusterState, target: BackupTarget) -> Iterator[Issue]:
             detail="may be on the same disk as VMs: its disks or those of a pool are unknown",
             remedy="a new target is checked within a minute; otherwise compare with lsblk",
         )
+
+
+def _copy(target: BackupTarget, now: datetime) -> Iterator[Issue]:
+    """Yield what endangers a target's copy in a bucket."""
+    if (copy := target.copy) is None:
+        return
+
+    def issue(code: FindingCode, detail: str, own: list[str], remedy: str, fails: bool) -> Issue:
+        return Issue(
+            code=code,
+            kind="backup-target",
+            id=target.id,
+            name=target.name,
+            detail=detail,
+            own=f": {'; '.join(own)}",
+            remedy=remedy,
+            verdict=FindingVerdict.FAILED if fails else FindingVerdict.WARNING,
+        )
+
+    def checks(verdict: Verdict) -> list[str]:
+        return [it.detail or it.check for it in copy.protection if it.verdict is verdict]
+
+    runbook = "see docs/runbooks/backup-copy-overdue.md"
+    settings = "compare the bucket's settings and policy with docs/off-site.md"
+    if problems := list(copy.problems):
+        yield issue(FindingCode.BACKUP_COPY_FAILING, "its copy fails", problems, runbook, True)
+    if failed := checks(Verdict.FAILED):
+        code, fails = FindingCode.BACKUP_COPY_UNPROTECTED, not copy.allow_unprotected
+        yield issue(code, "its bucket is not protected", failed, settings, fails)
+    if unknown := checks(Verdict.UNKNOWN):
+        code = FindingCode.BACKUP_COPY_PROTECTION_UNKNOWN
+        yield issue(code, "its bucket's protection is unknown", unknown, settings, False)
+    recent = [
+        f"{minute(it.at)}: {it.detail}" for it in copy.findings if it.at > now - FINDINGS_SHOWN
+    ]
+    if recent:
+        code, remedy = FindingCode.BACKUP_COPY_REPAIRED, "find out who else writes to the bucket"
+        yield issue(code, "its copy was damaged", recent[-NAMES_MAX:], remedy, False)
+    if (copy.compared_at or copy.since) < now - COMPARISON_LIMIT:
+        code = FindingCode.BACKUP_COPY_NOT_COMPARED
+        last = (
+            f"the last was at {minute(copy.compared_at)}" if copy.compared_at else "none was made"
+        )
+        yield issue(code, "the daily comparison of its copy is overdue", [last], runbook, False)
 
 
 def _is_same_machine(vault: Vault, node: Node) -> bool:

@@ -16,6 +16,7 @@ from controlplane.features.backups.reconcilers.replaced_disks import ForgetRepla
 from controlplane.features.backups.reconcilers.vaults import WatchVaults
 from controlplane.features.backups.routes import backups, targets
 from controlplane.features.backups.sagas.backup import BACKING_UP
+from controlplane.features.backups.sagas.recover import RECOVERING
 from controlplane.features.backups.sagas.restore import RESTORING, RESTORING_VOLUME
 from controlplane.features.backups.sagas.verify import VERIFYING
 from controlplane.features.backups.services.backup_plans import BACKUP_PLANS
@@ -70,7 +71,7 @@ FEATURE = Feature(
     name="backups",
     kinds=(VAULTS, BACKUP_TARGETS, BACKUP_PLANS),
     routes=(*targets.ROUTES, *backups.ROUTES),
-    sagas=(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING),
+    sagas=(BACKING_UP, RESTORING, RESTORING_VOLUME, VERIFYING, RECOVERING),
     checks=Checks(
         cluster=lambda context, now: check_backups(context.state, now), tenant=_check_overdue
     ),

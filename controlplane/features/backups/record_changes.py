@@ -42,7 +42,7 @@ IGNORED_KINDS: frozenset[type] = frozenset(
 _FIELDS: dict[type[Struct], str] = {
     # Written by the backup itself.
     BackupTarget: """control_plane_at control_plane_newest_at control_plane_interval_s
-        free_bytes problem disks""",
+        free_bytes problem disks copy""",
     Cluster: "backed_up_at ovn balancer node_lost_at",
     # Reported again by nodes, vaults, clouds and cells.
     VmStatus: """generation attempt power_seen observed_revision answered_request addresses

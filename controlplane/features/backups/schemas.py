@@ -100,6 +100,7 @@ class BackupView(Struct, frozen=True, kw_only=True):
     """A backup. ``vm_exists``: the backed-up VM still exists. ``why_full`` is the reason why
     everything was read although an earlier backup exists. ``read_bytes`` were read from the disks,
     ``kept_bytes`` were added to the target. ``plan`` is null for a backup outside any plan.
+    ``off_site``: it is whole in the bucket that has its target's copy.
     ``check_failure``: the last verifications could not run, which says nothing about the backup.
     ``many_moments``: an import's copy of a running guest, which is not crash-consistent and can be
     tested but not restored. ``missing_disks``: the backup lacks these disks, which another tool had
@@ -128,6 +129,7 @@ class BackupView(Struct, frozen=True, kw_only=True):
     plan_name: str | None
     verification: Verification | None
     check_failure: BackupFailure | None
+    off_site: bool
     many_moments: bool
     missing_disks: tuple[str, ...]
     judgement: Judgement | None
@@ -156,6 +158,7 @@ def backup_view(
         tenant=series.tenant,
         target=series.target,
         target_name="" if target is None else target.name,
+        off_site=backup.off_site and target is not None and target.copy is not None,
         plan=backup.plan or None,
         held_by=None if outlier is None else outlier.id,
         held_until=outlier.judgement.until if outlier and outlier.judgement else None,

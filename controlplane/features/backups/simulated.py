@@ -16,6 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.features.backups.simulated_buckets import SimulatedBuckets
 from controlplane.features.backups.simulated_sources import Question, SimulatedSources
 from controlplane.ports.vaults import CALL_LIMIT_S
 from shared.derived.problems import problem, problem_of
@@ -29,6 +30,7 @@ from shared.errors import (
     Unauthenticated,
     Unavailable,
 )
+from shared.messages.buckets import BucketRequest
 from shared.messages.source_calls import CopyDisks
 from shared.messages.vault import (
     Accepted,
@@ -86,7 +88,7 @@ class SimulatedLink:
             self.ended_s = asyncio.get_running_loop().time()
 
 
-class _Archive(Struct):
+class Archive(Struct):
     backup: Backup
     record: bytes
     disks: dict[str, dict[int, int]]
@@ -129,16 +131,19 @@ class SimulatedVault:
         self.targets: dict[str, str] = {}
         # Of all targets that were ever made here: forgetting one leaves its files.
         self.urls: dict[str, str] = {}
-        self.archives: dict[tuple[str, str], dict[str, _Archive]] = {}
+        self.passphrases: dict[str, str] = {}
+        self.archives: dict[tuple[str, str], dict[str, Archive]] = {}
         self.files: dict[tuple[str, str], dict[str, bytes]] = {}
         self.wrong: list[str] = []
         self.sources = SimulatedSources()
+        self.buckets = SimulatedBuckets(self)
         self._jobs: dict[str, _Job] = {}
         self._copies: dict[str, _Copy] = {}
         self._tokens = 0
 
     def restart(self) -> None:
         """Lose the jobs in progress, as a process does; completed work and offers remain."""
+        self.buckets.fetches.clear()
         for job in self._jobs.values():
             for link in job.links.values():
                 link.close()
@@ -194,6 +199,8 @@ class SimulatedVault:
             raise StateConflict(self.problem)
         if isinstance(request, Question):
             return self.sources.answer(request)
+        if isinstance(request, BucketRequest):
+            return self.buckets.answer(request)
         match request:
             case ReadStatus():
                 return self._status()
@@ -201,6 +208,7 @@ class SimulatedVault:
                 return self._take_target(request)
             case ForgetTarget():
                 self.targets.pop(request.target, None)
+                self.buckets.copies.pop(request.target, None)
             case SaveDisks():
                 return self._save(request)
             case CopyDisks():
@@ -209,6 +217,7 @@ class SimulatedVault:
                 return self._read(request)
             case EndJob():
                 self._copies.pop(request.work, None)
+                self.buckets.fetches.pop(request.work, None)
                 ended = self._jobs.pop(request.work, None)
                 for link in () if ended is None else ended.links.values():
                     link.close()
@@ -230,7 +239,13 @@ class SimulatedVault:
 
     def _status(self) -> VaultStatus:
         targets = tuple(
-            TargetState(target=target, url=url, free_bytes=FREE_BYTES, problem=self.problem)
+            TargetState(
+                target=target,
+                url=url,
+                free_bytes=FREE_BYTES,
+                problem=self.problem,
+                copy=self.buckets.state_of(target),
+            )
             for target, url in self.targets.items()
         )
         return VaultStatus(
@@ -238,7 +253,7 @@ class SimulatedVault:
         )
 
     def _take_target(self, request: MakeTarget | AdoptTarget) -> VaultAnswer:
-        passphrase = f"passphrase of {request.url}"
+        passphrase = self.passphrases.setdefault(request.url, f"passphrase of {request.url}")
         earlier = next((target for target, url in self.urls.items() if url == request.url), None)
         if isinstance(request, MakeTarget):
             if earlier not in (None, request.target):
@@ -287,7 +302,7 @@ class SimulatedVault:
             self._finish(job, request, archives)
         return job.state
 
-    def _finish(self, job: _Job, request: SaveDisks, archives: dict[str, _Archive]) -> None:
+    def _finish(self, job: _Job, request: SaveDisks, archives: dict[str, Archive]) -> None:
         """Put the backup together: what is not marked as changed comes from the base."""
         earlier = archives[request.base].disks if request.base else {}
         disks: dict[str, dict[int, int]] = {}
@@ -319,7 +334,7 @@ class SimulatedVault:
             took_s=self.transfer_s,
             plan=request.plan,
         )
-        archives[request.backup] = _Archive(backup, request.record, disks)
+        archives[request.backup] = Archive(backup, request.record, disks)
         del self._jobs[request.backup]
         job.state = VaultJobState(stage=Stage.DONE, backup=backup)
 
@@ -339,7 +354,7 @@ class SimulatedVault:
                 copy.state = failed
             return failed
 
-    def _copied(self, request: CopyDisks, archives: dict[str, _Archive]) -> VaultJobState:
+    def _copied(self, request: CopyDisks, archives: dict[str, Archive]) -> VaultJobState:
         """Go on with a copy, which has the disks of its beginning. Raises NovacronError."""
         vm = self.sources.entered(request.place).vms.get(request.key)
         if vm is None or vm.disks.keys() != {disk.ref for disk in request.disks}:
@@ -364,7 +379,7 @@ class SimulatedVault:
             took_s=self.transfer_s,
             many_moments=many_moments,
         )
-        archives[request.backup] = _Archive(backup, request.record, copy.disks)
+        archives[request.backup] = Archive(backup, request.record, copy.disks)
         del self._copies[request.backup]
         return VaultJobState(stage=Stage.DONE, backup=backup)
 
@@ -413,7 +428,7 @@ class SimulatedVault:
         if target not in self.targets:
             raise NotFound(f"this vault has no target {target}")
 
-    def _archive(self, request: OfferDisks | VerifyBackup | ReadRecord) -> _Archive:
+    def _archive(self, request: OfferDisks | VerifyBackup | ReadRecord) -> Archive:
         self._check_target(request.target)
         archive = self.archives.get((request.target, request.vm), {}).get(request.backup)
         if archive is None:
@@ -468,7 +483,7 @@ class SimulatedVaults:
         return vault
 
 
-def _found(vm: str, archives: dict[str, _Archive]) -> FoundSeries:
+def _found(vm: str, archives: dict[str, Archive]) -> FoundSeries:
     newest = max(archives.values(), key=lambda archive: archive.backup.at)
     archived = msgspec.json.decode(newest.record, type=ArchivedVm)
     return FoundSeries(

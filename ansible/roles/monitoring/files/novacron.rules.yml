@@ -68,6 +68,8 @@ groups:
         expr: max by (vm_name, backup, read_mib, usual_mib) (last_over_time(novacron_unusual_backup_added_mebibytes[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_without_backup
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:backups_not_copied
+        expr: max by (target) (last_over_time(novacron_backups_not_copied[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_overdue_standby
         expr: max by (tenant, standby) (last_over_time(novacron_vms_with_overdue_standby[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_with_missed_snapshots
@@ -390,6 +392,14 @@ groups:
         annotations:
           summary: "VMs with an overdue backup in plan {{ $labels.plan }}: {{ $value | printf `%.0f` }}"
           runbook_url: docs/runbooks/vms-not-backed-up.md
+      - alert: NovaCronBackupCopyOverdue
+        expr: novacron:backups_not_copied > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Backups in target {{ $labels.target }} that are overdue for the bucket: {{ $value | printf `%.0f` }}"
+          runbook_url: docs/runbooks/backup-copy-overdue.md
       - alert: NovaCronStandbyOverdue
         expr: novacron:vms_with_overdue_standby > 0
         for: 1m

@@ -312,6 +312,9 @@ export interface Answers {
   "POST /event-sinks/{}/actions/replay": EventSinkView;
   "GET /backup-summary": BackupSummary;
   "POST /backup-targets/actions/adopt": BackupTargetView;
+  "POST /backup-targets/actions/adopt-copy": OperationView | BucketRecoveryPlan;
+  "POST /backup-targets/{}/actions/copy": BackupTargetView | BucketCopyPlan;
+  "POST /backup-targets/{}/actions/stop-copy": BackupTargetView;
   "GET /last-backups": LastBackups;
   "POST /vault-enrolments": VaultEnrolmentView;
   "POST /vms/{}/actions/backup": OperationView;
@@ -550,6 +553,8 @@ export interface Bodies {
   "POST /webhooks/{}/actions/rotate-secret": SecretRotationInput;
   "POST /event-sinks/{}/actions/replay": SinkReplayInput;
   "POST /backup-targets/actions/adopt": AdoptedBackupTargetInput;
+  "POST /backup-targets/actions/adopt-copy": BucketRecoveryOrderInput;
+  "POST /backup-targets/{}/actions/copy": BucketCopyOrderInput;
   "POST /vault-enrolments": VaultEnrolmentInput;
   "POST /vms/{}/actions/backup": NewBackupInput;
   "POST /backups/{}/actions/restore": RestoreOrderInput;
@@ -1065,7 +1070,7 @@ export interface BackupTargetList {
 /**
  * `problem` is why the target is unusable, or null. `passphrase` is returned only on creation:
  * without it, backups are lost if the vault is lost. Members of tenants see the name and the
- * problem.
+ * problem. `copy` is its copy in a bucket, or null.
  */
 export interface BackupTargetView {
   id: string;
@@ -1076,6 +1081,7 @@ export interface BackupTargetView {
   url: string;
   free_bytes: number | null;
   problem: string | null;
+  copy: CopyState | null;
   passphrase: string | null;
 }
 
@@ -1083,12 +1089,13 @@ export interface BackupTargetView {
  * A backup. `vm_exists`: the backed-up VM still exists. `why_full` is the reason why everything
  * was read although an earlier backup exists. `read_bytes` were read from the disks,
  * `kept_bytes` were added to the target. `plan` is null for a backup outside any plan.
- * `check_failure`: the last verifications could not run, which says nothing about the backup.
- * `many_moments`: an import's copy of a running guest, which is not crash-consistent and can be
- * tested but not restored. `missing_disks`: the backup lacks these disks, which another tool had
- * attached to the guest. `judgement` is null for a backup that was not compared with earlier
- * ones yet. `held_by`: this backup cannot be deleted until that unusual one, which may be
- * itself, is accepted, or before `held_until`.
+ * `off_site`: it is whole in the bucket that has its target's copy. `check_failure`: the last
+ * verifications could not run, which says nothing about the backup. `many_moments`: an import's
+ * copy of a running guest, which is not crash-consistent and can be tested but not restored.
+ * `missing_disks`: the backup lacks these disks, which another tool had attached to the guest.
+ * `judgement` is null for a backup that was not compared with earlier ones yet. `held_by`: this
+ * backup cannot be deleted until that unusual one, which may be itself, is accepted, or before
+ * `held_until`.
  */
 export interface BackupView {
   id: string;
@@ -1111,6 +1118,7 @@ export interface BackupView {
   plan_name: string | null;
   verification: Verification | null;
   check_failure: BackupFailure | null;
+  off_site: boolean;
   many_moments: boolean;
   missing_disks: string[];
   judgement: Judgement | null;
@@ -1229,6 +1237,63 @@ export interface BrokenRuleView {
   reason: string;
   kept_by: string;
   node_name: string;
+}
+
+/**
+ * `url` is `s3://BUCKET/PREFIX`; without an `endpoint`, the bucket is at AWS. Only the vault
+ * stores the key. `mib_per_s` limits uploads; 0 for no limit. `take_over` names the vault that
+ * has written there so far. `allow_unprotected` accepts a bucket in which a stolen key could
+ * destroy the copy. `forget_vanished` also deletes from the copy what has vanished from the
+ * target.
+ */
+export interface BucketCopyOrderInput {
+  url: string;
+  endpoint?: string;
+  region?: string;
+  access_key_id: string;
+  secret_access_key: string;
+  mib_per_s?: number;
+  take_over?: string;
+  allow_unprotected?: boolean;
+  forget_vanished?: boolean;
+}
+
+/** `protection` has the checks against a stolen key; `pending_bytes` would be uploaded. */
+export interface BucketCopyPlan {
+  protection: Protection[];
+  pending_bytes: number;
+}
+
+/** `url` is `s3://BUCKET/PREFIX`. Without an `endpoint`, the bucket is at AWS. */
+export interface BucketPlace {
+  url: string;
+  endpoint: string;
+  region: string;
+}
+
+/**
+ * The copy at `url` is downloaded to the empty directory `to` of `vault`, and becomes the target
+ * `name`. `at` chooses the last recovery point up to that time; by default the newest. Nothing
+ * is written to the bucket.
+ */
+export interface BucketRecoveryOrderInput {
+  url: string;
+  endpoint?: string;
+  region?: string;
+  access_key_id: string;
+  secret_access_key: string;
+  name: string;
+  vault?: string | null;
+  to: string;
+  passphrase: string;
+  at?: string | null;
+}
+
+/** The newest recovery `points`. `chosen` would be downloaded, into `free_bytes`. */
+export interface BucketRecoveryPlan {
+  points: RecoveryPoint[];
+  chosen: RecoveryPoint;
+  free_bytes: number;
 }
 
 /** The mean CPU use of the nodes in the 15 minutes starting `at`. */
@@ -1959,6 +2024,31 @@ export interface CopyFigures {
   bytes_read: number;
   bytes_sent: number;
   bytes_skipped: number;
+}
+
+export interface CopyFinding {
+  at: string;
+  detail: string;
+}
+
+/**
+ * The copy was set up at `since`. `revision` changes with the backups that are whole in it.
+ * `stored_bytes` include old versions, as of `compared_at`. `problems` last until somebody acts,
+ * or the next upload succeeds; `findings` are recent damage that was repaired.
+ */
+export interface CopyState {
+  place: BucketPlace;
+  since: string;
+  mib_per_s: number;
+  allow_unprotected: boolean;
+  revision: string;
+  manifest_at: string | null;
+  pending_bytes: number | null;
+  stored_bytes: number | null;
+  compared_at: string | null;
+  protection: Protection[];
+  problems: string[];
+  findings: CopyFinding[];
 }
 
 /** A copy; `id` is that of a backup. `read_bytes` were sent for it. */
@@ -3873,7 +3963,7 @@ export interface JoinTokenView {
  * is `accepted`.
  */
 export interface Judgement {
-  verdict: Verdict;
+  verdict: shared.records.backups.Verdict;
   reason: string;
   usual_read_bytes: number;
   usual_kept_bytes: number;
@@ -6522,6 +6612,13 @@ export interface ProgressFrameView {
   progress: Progress;
 }
 
+/** One `check` against a stolen key: `versioning`, `version_deletion` or `lifecycle`. */
+export interface Protection {
+  check: string;
+  verdict: shared.parts.cluster.buckets.Verdict;
+  detail: string;
+}
+
 /** OpenID Connect for users, a token issuer for service accounts, or an LDAP directory. */
 export type ProviderKind = "directory" | "oidc" | "programs" | "unknown";
 
@@ -6904,6 +7001,14 @@ export interface RecoveryPlanView {
   pools: Record<string, string>;
   states: Record<string, number>;
   warnings: string[];
+}
+
+/** `at` is the bucket's time of a manifest, and `vault` its writer. */
+export interface RecoveryPoint {
+  at: string;
+  vault: string;
+  size_bytes: number;
+  backups: number;
 }
 
 /** Ordered from worst to best. */
@@ -8702,8 +8807,6 @@ export interface VaultView {
   problem: string | null;
 }
 
-export type Verdict = "not_judged" | "unknown" | "unusual" | "usual";
-
 /**
  * `booted`: a test VM from the backup started and responded; some guests cannot respond.
  * `problem` is why the backup is not good, empty if it is. `damaged`: the vault has found wrong
@@ -9377,3 +9480,7 @@ export interface WebhookView {
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";
 
 export type WeekdayInput = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "wednesday";
+
+export type shared.parts.cluster.buckets.Verdict = "failed" | "passed" | "unknown";
+
+export type shared.records.backups.Verdict = "not_judged" | "unknown" | "unusual" | "usual";

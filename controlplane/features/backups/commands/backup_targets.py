@@ -64,9 +64,9 @@ class MoveBackupTarget(Struct, frozen=True, kw_only=True, tag="move_backup_targe
     def decide(self, transaction: Transaction) -> str:
         target = transaction.resource(BackupTarget, self.target_id)
         _check_place(transaction, target.id, self.vault, self.url)
-        transaction.put(
-            replace(target, vault=self.vault, url=self.url, free_bytes=None, problem="")
-        )
+        if (target.vault, target.url) != (self.vault, self.url):
+            target = replace(target, vault=self.vault, url=self.url, copy=None)
+        transaction.put(replace(target, free_bytes=None, problem=""))
         transaction.audit("backup_target.adopt", target.id, self.by)
         transaction.event("backup_target.adopted", target.id, self.by, name=target.name)
         return target.id

@@ -9,10 +9,13 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from shared.messages.vault import VaultStatus
+from shared.parts.cluster.buckets import CopyState
 from shared.records.backups import BackupTarget, Vault
+from shared.text.units import GIB
 
 # Of the free space: each backup changes it a little, and nobody decides by that.
 FREE_CHANGE = 0.05
+PENDING_CHANGE_BYTES = GIB
 UNKNOWN_TARGET = (
     "it is not registered on its vault: adopt it again with its passphrase (novacron backup target "
     "adopt)"
@@ -71,9 +74,21 @@ def noted(
                 free_bytes=target.free_bytes if free is None else free,
                 problem=state.problem,
                 disks=state.disks,
+                copy=_copy(target.copy, state.copy),
             )
         if found != target:
             yield found
+
+
+def _copy(before: CopyState | None, now: CopyState | None) -> CopyState | None:
+    """Return the state to record: small steps of an upload's progress are left out."""
+    if before is None or now is None or not (before.pending_bytes and now.pending_bytes):
+        return now
+    step = max(PENDING_CHANGE_BYTES, FREE_CHANGE * before.pending_bytes)
+    is_close = abs(now.pending_bytes - before.pending_bytes) < step
+    return (
+        before if is_close and replace(now, pending_bytes=before.pending_bytes) == before else now
+    )
 
 
 def _differs(before: int | None, now: int | None) -> bool:

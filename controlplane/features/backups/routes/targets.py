@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from controlplane.api.route import Route, get, patch, post
+from controlplane.features.backups.services import copies
 from controlplane.features.backups.services.backup_adoption import adopt_backup_target
 from controlplane.features.backups.services.backup_plans import change_backup_plan
 from controlplane.features.backups.services.backup_summary import get_backup_summary
@@ -20,6 +21,25 @@ ROUTES: tuple[Route, ...] = (
         adopt_backup_target,
         "Adopt an existing backup target on a vault, and rebuild its index",
         answers_once=True,
+    ),
+    post(
+        "/backup-targets/actions/adopt-copy",
+        copies.recover_target,
+        "Download a backup target's copy from a bucket to a vault, and adopt it",
+        plan=copies.plan_recovery,
+        secrets=copies.SECRETS,
+    ),
+    post(
+        "/backup-targets/{backup_target}/actions/copy",
+        copies.copy_target,
+        "Keep a copy of a backup target in an S3 bucket",
+        plan=copies.plan_copy,
+        secrets=copies.SECRETS,
+    ),
+    post(
+        "/backup-targets/{backup_target}/actions/stop-copy",
+        copies.stop_copy,
+        "Stop copying a backup target; nothing is deleted from the bucket",
     ),
     patch(
         "/backup-plans/{backup_plan}",

@@ -13,6 +13,7 @@ from controlplane.features.backups.commands.backup_targets import (
     IndexBackups,
     MoveBackupTarget,
 )
+from controlplane.features.backups.sagas.recover import ADOPT_LIMIT_S
 from controlplane.features.backups.services.backup_targets import (
     BACKUP_TARGETS,
     BackupTargetView,
@@ -27,9 +28,6 @@ from controlplane.services.resources.named_resources import item_after
 from controlplane.services.scope import needs
 from shared.messages.vault import AdoptTarget, TargetAdopted
 from shared.records.backups import BackupTarget
-
-# The vault opens the repository of each VM, some 5 in a second.
-ADOPT_LIMIT_S = 900.0
 
 
 class AdoptedBackupTarget(PlaceOfTarget, frozen=True, kw_only=True):

@@ -27,6 +27,7 @@ from controlplane.services.spec.validation import name_faults
 from controlplane.state.cluster_state import Versioned
 from shared.errors import FieldError, NovacronError, ValidationFailed
 from shared.messages.vault import ForgetTarget, MakeTarget, TargetMade
+from shared.parts.cluster.buckets import CopyState
 from shared.records.backups import BackupTarget, Vault
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.names import Name, Reference
@@ -67,7 +68,7 @@ class NewBackupTarget(PlaceOfTarget, frozen=True, kw_only=True):
 class BackupTargetView(Struct, frozen=True, kw_only=True):
     """``problem`` is why the target is unusable, or null. ``passphrase`` is returned only on
     creation: without it, backups are lost if the vault is lost. Members of tenants see the name and
-    the problem.
+    the problem. ``copy`` is its copy in a bucket, or null.
     """
 
     id: str
@@ -78,6 +79,7 @@ class BackupTargetView(Struct, frozen=True, kw_only=True):
     url: str
     free_bytes: int | None
     problem: str | None
+    copy: CopyState | None
     passphrase: str | None = None
 
     def __repr__(self) -> str:
@@ -142,13 +144,13 @@ def checked_vault(context: Context, new: PlaceOfTarget) -> Vault:
             faults.append(FieldError("/url", "not_allowed", message))
     except ValueError:
         faults.append(FieldError("/url", "bad_format", "is not a URL: check its brackets"))
-    found = _vault(context, new.vault, faults)
+    found = find_vault(context, new.vault, faults)
     if found is None or faults:
         raise ValidationFailed(tuple(faults))
     return found
 
 
-def _vault(context: Context, reference: str | None, faults: list[FieldError]) -> Vault | None:
+def find_vault(context: Context, reference: str | None, faults: list[FieldError]) -> Vault | None:
     """Return the vault that is named, or the only one."""
     every = sorted(stored.record.name for stored in context.state.all_of(Vault))
     wanted = every[0] if reference is None and len(every) == 1 else reference
@@ -181,7 +183,7 @@ def _narrowed(_: Context, principal: Principal, view: BackupTargetView) -> Backu
     """Hide a target's location from callers without cluster-wide read access."""
     if principal.sees_cell:
         return view
-    return replace(view, vault="", vault_name="", url="", free_bytes=None)
+    return replace(view, vault="", vault_name="", url="", free_bytes=None, copy=None)
 
 
 BACKUP_TARGETS = ResourceKind(

@@ -68,6 +68,8 @@ const WORDS_OF_KIND = {
   "vm.backup prepare": "preparing the vault",
   "vm.backup transfer": "reading its disks",
   "backup.verify look": "checking the test VM",
+  "backup_target.recover adopt": "reading the backups",
+  "backup_target.recover download": "downloading from the bucket",
   "cluster.selftest clean": "deleting the test VMs",
   "vm.move_disk copy": "copying its disk",
   "vm.move_disk finish": "cleaning up",

@@ -50,6 +50,7 @@ const VERBS = {
   "import.confirm_off": "Confirm source power-off for",
   "import.delete": "Delete",
   "backup.verify": "Verify",
+  "backup_target.recover": "Recover",
   "cluster.selftest": "Run a self-test of",
   "vault.joined": "Add",
   "node.cordoned": "Cordon",
