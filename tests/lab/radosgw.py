@@ -8,7 +8,6 @@ trusts that with ``SSL_CERT_FILE`` set to ``Gateway.certificate``.
 from __future__ import annotations
 
 import contextlib
-import ctypes
 import functools
 import json
 import re
@@ -24,6 +23,7 @@ import pytest
 from tests.lab.ceph import ADDRESS, Ceph, shared_ceph
 from tests.lab.commands import run
 from tests.lab.layout import LabError
+from tests.lab.own_network import network_of
 from vault.bucket.s3 import S3Bucket
 
 ENDPOINT, TLS_ENDPOINT = "http://127.0.0.1:7480", f"https://{ADDRESS}:7443"
@@ -83,16 +83,9 @@ class Gateway:
                     raise LabError("radosgw does not listen")
                 time.sleep(0.1)
 
-    @contextlib.contextmanager
-    def entered(self) -> Iterator[None]:
+    def entered(self) -> contextlib.AbstractContextManager[None]:
         """Move this thread, and the threads and processes that it starts, to the gateway."""
-        own, other = Path("/proc/thread-self/ns/net"), Path(f"/proc/{self.ceph.pid}/ns/net")
-        with own.open() as outside, other.open() as inside:
-            _enter(inside.fileno())
-            try:
-                yield
-            finally:
-                _enter(outside.fileno())
+        return network_of(self.ceph.pid)
 
     def create_bucket(self, *, protected: bool = True, locked: bool = False) -> str:
         """Return the URL of a prefix in a new bucket, to which ``VAULT_KEY`` has the manual's
@@ -139,8 +132,3 @@ def gateway() -> Iterator[Gateway]:
 def _listens() -> bool:
     with socket.socket() as probe:
         return probe.connect_ex(("127.0.0.1", 7480)) == 0
-
-
-def _enter(namespace: int) -> None:
-    if ctypes.CDLL(None).setns(namespace, 0):
-        raise LabError("cannot enter a network namespace")

@@ -7,6 +7,7 @@ import json
 import os
 import shutil
 import signal
+import ssl
 import subprocess
 import tempfile
 from collections.abc import Callable, Mapping, Sequence
@@ -53,7 +54,8 @@ def copy(
 ) -> str | None:
     """Return rclone's first error if it has failed."""
     environment = {f"RCLONE_{name}": value for name, value in {**_SETTINGS, **settings}.items()}
-    environment |= {n: os.environ[n] for n in ("SSL_CERT_FILE", "SSL_CERT_DIR") if n in os.environ}
+    trusted = ssl.get_default_verify_paths()
+    environment |= {"SSL_CERT_FILE": trusted.cafile or "", "SSL_CERT_DIR": trusted.capath or ""}
     environment |= {"HOME": "/nonexistent", "AWS_EC2_METADATA_DISABLED": "true"}
     error = last = ""
     with tempfile.TemporaryFile() as names:

@@ -1,0 +1,1 @@
+"""Tests the adapter for S3 buckets against radosgw."""
