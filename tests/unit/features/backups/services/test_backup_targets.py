@@ -19,6 +19,8 @@ from shared.records.backups import (
     BackupMode,
     BackupSeries,
     BackupTarget,
+    Judgement,
+    Verdict,
     Verification,
 )
 from tests.worlds.api.world import BORN
@@ -32,6 +34,11 @@ ADOPTED = {**NIGHTLY, "passphrase": "old owls"}
 def backup(number: int, **changes: Any) -> Backup:
     at = BORN + timedelta(days=number)
     return replace(Backup(id=f"backup-{number}", at=at, mode=BackupMode.FULL), **changes)
+
+
+def judged(*backups: Backup) -> tuple[Backup, ...]:
+    full = Judgement(verdict=Verdict.NOT_JUDGED, reason="a disk was read in full")
+    return tuple(replace(each, judgement=full) for each in backups)
 
 
 def series_of(number: int, *backups: Backup) -> FoundSeries:
@@ -93,7 +100,7 @@ async def test_adoption_writes_the_index_of_all_backups() -> None:
         vm_name="web-3",
         tenant=DEFAULT_TENANT,
         target=target,
-        backups=(backup(1), backup(2)),
+        backups=judged(backup(1), backup(2)),
     )
     assert "owls" not in repr(AdoptedBackupTarget(**ADOPTED)) + repr(world.state.history)
 
@@ -122,7 +129,7 @@ async def test_adopting_a_target_in_another_vault_keeps_its_known_backups() -> N
     series = world.state.find(BackupSeries, f"vm-1.{target}")
     assert series is not None
     # The first backup is gone, and with it the base; one that was made meanwhile stays.
-    assert (series.backups, series.base) == ((checked, backup(3), later), "")
+    assert (series.backups, series.base) == (judged(checked, backup(3), later), "")
     assert vault.asked[-1] == ("cellar", ForgetTarget(target=target))
 
 
