@@ -6,6 +6,7 @@ It changes nothing. Run it as the vault's user, whose rights it tries.
 from __future__ import annotations
 
 import argparse
+import shutil
 import stat
 import sys
 from collections.abc import Iterator
@@ -63,6 +64,8 @@ def examine(config: VaultConfig, now: datetime) -> Iterator[Finding]:
             yield failed(f"target {known.url}", str(error), "see docs/backup.md")
         else:
             yield well(f"target {known.url}", "it is accessible with its passphrase")
+    if any(known.copy is not None for known in targets):
+        yield rclone()
     for known in targets:
         if known.url.startswith(SSH):
             yield ssh_key(config.state_dir / ".ssh", known.url)
@@ -99,6 +102,13 @@ def borg(engines: Engines) -> Finding:
     except (EngineFault, NovacronError) as error:
         return failed("borg", str(error), "apt install borgbackup")
     return well("borg", f"version {found['version']} runs under {PYTHON}")
+
+
+def rclone() -> Finding:
+    if (path := shutil.which("rclone")) is None:
+        detail = "it is not installed, so no backup is copied to a bucket"
+        return failed("rclone", detail, "apt install rclone")
+    return well("rclone", f"{path} copies backups to buckets")
 
 
 def ssh_key(directory: Path, url: str) -> Finding:

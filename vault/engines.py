@@ -210,10 +210,11 @@ class Engines:
             busy = {each.repository[0] for each in self._running if each.is_preemptible}
             failed, self._failed = self._failed, set()
         self._free_again_s |= dict.fromkeys(failed, now_s + FREE_PERIOD_S)
-        for left in unfinished.marked(self._home):
+        kinds = unfinished.UNFINISHED, unfinished.UNCOMPACTED
+        for left, kind in ((it, k) for k in kinds for it in unfinished.marked(self._home, k)):
             passphrase = passphrase_of(left.url)
             if passphrase is None:
-                unfinished.clear(self._home, left)
+                unfinished.clear(self._home, left, kind)
             elif left in in_use or left.url in busy:
                 continue
             elif now_s >= self._free_again_s.get(left.url, 0.0):

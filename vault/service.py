@@ -21,7 +21,7 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
-from shared.messages.buckets import FetchCopy, ReadCopy, SetCopy, StopCopy
+from shared.messages.buckets import AdoptFetched, FetchCopy, PollFetch, ReadCopy, SetCopy, StopCopy
 from shared.messages.source_calls import (
     CopyDisks,
     InspectGuests,
@@ -132,6 +132,8 @@ class VaultService:
             StopCopy: self.copies.stop_copy,
             ReadCopy: self.copies.read_copy,
             FetchCopy: self.copies.fetch_copy,
+            PollFetch: self.copies.poll_fetch,
+            AdoptFetched: lambda asked: self._adopt_target(self.copies.adoption_of(asked)),
             **dict.fromkeys(
                 (ReadHostKey, ListVms, InspectGuests, ShutDownGuest, LockGuest, ReleaseGuest),
                 self.sources.answer,

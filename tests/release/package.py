@@ -33,7 +33,7 @@ RECOMMENDS = (
     *("libvirt-daemon-system", "qemu-system-x86", "qemu-utils", "ovmf", "etcd-server"),
     *("dnsmasq-base", "ebtables", "nftables", "iproute2", "smartmontools"),
     *("borgbackup", "openssh-client", "ldap-utils", "ca-certificates", "swtpm", "swtpm-tools"),
-    *("squashfs-tools", "zstd", "e2fsprogs", "dmidecode"),
+    *("squashfs-tools", "zstd", "e2fsprogs", "dmidecode", "rclone"),
 )
 PYTHON = {"12": "3.11", "13": "3.13"}
 # For each Debian release, a relation that only the other release satisfies.

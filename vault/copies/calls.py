@@ -12,16 +12,25 @@ import msgspec
 from msgspec.structs import replace
 
 from shared.derived.problems import problem_of
-from shared.errors import FieldError, ValidationFailed
+from shared.errors import FieldError, NotFound, Unavailable, ValidationFailed
 from shared.messages.buckets import (
+    AdoptFetched,
     CopiedBackups,
     CopyChecked,
     FetchCopy,
+    PollFetch,
     ReadCopy,
     SetCopy,
     StopCopy,
 )
-from shared.messages.vault import Accepted, Stage, TargetState, VaultAnswer, VaultJobState
+from shared.messages.vault import (
+    Accepted,
+    AdoptTarget,
+    Stage,
+    TargetState,
+    VaultAnswer,
+    VaultJobState,
+)
 from shared.parts.cluster.buckets import Protection
 from shared.runtime import durable_files
 from shared.runtime.clock import Clock
@@ -122,17 +131,28 @@ class Copies:
             return orders.plan_of(orders.ask(self._engines, order))
         check_ids(work=asked.work)
         with self._fetching:
-            engine = self._fetches.get(asked.work) or self._start_fetch(asked.work, order)
-            state = self._progress[asked.work]
-            if not engine.result.done():
-                return state
-            fault = engine.result.exception()
-            if not isinstance(fault, EngineFault):
-                return replace(state, stage=Stage.DONE, bytes_done=state.bytes_total)
-            problem = problem_of(orders.error_of(fault))
-            if problem.retryable:  # The next call continues it.
+            if asked.work not in self._fetches:
+                self._start_fetch(asked.work, order)
+            state = self.poll_fetch(PollFetch(work=asked.work))
+            if state.stage is Stage.FAILED:  # The next call continues it.
                 del self._fetches[asked.work]
-            return replace(state, stage=Stage.FAILED, problem=problem)
+            return state
+
+    def poll_fetch(self, asked: PollFetch) -> VaultJobState:
+        engine = self._fetch(asked.work)
+        state = self._progress.get(asked.work, VaultJobState(stage=Stage.WAITING))
+        if not engine.result.done():
+            return state
+        if isinstance(fault := engine.result.exception(), EngineFault):
+            return replace(state, stage=Stage.FAILED, problem=problem_of(orders.error_of(fault)))
+        return replace(state, stage=Stage.DONE, bytes_done=state.bytes_total)
+
+    def adoption_of(self, asked: AdoptFetched) -> AdoptTarget:
+        """Return the request that adopts a finished download. Raises NotFound, Unavailable."""
+        if self.poll_fetch(PollFetch(work=asked.work)).stage is not Stage.DONE:
+            raise Unavailable("the download is not complete")
+        order = self._fetch(asked.work).order
+        return AdoptTarget(target=asked.target, url=order["url"], passphrase=order["passphrase"])
 
     def end_fetch(self, work: str) -> None:
         """End a download if there is one; its files stay for the next."""
@@ -175,23 +195,26 @@ class Copies:
             if schedule.known.url == url:
                 schedule.wake()
 
-    def _start_fetch(self, work: str, order: FetchOrder) -> Engine:
+    def _fetch(self, work: str) -> Engine:
+        if (engine := self._fetches.get(work)) is None:
+            raise NotFound("the vault has no such download: it may have been restarted")
+        return engine
+
+    def _start_fetch(self, work: str, order: FetchOrder) -> None:
         to, mark = order["url"], self._directory / f"{work}.begun"
         if any(it.order["url"] == to and not it.result.done() for it in self._fetches.values()):
             message = f"another recovery is writing to {to}: wait for it, or cancel it"
             raise ValidationFailed((FieldError("/to", "in_use", message),))
 
         def report(fields: Mapping[str, Any]) -> None:
-            if self._progress[work].stage is Stage.WAITING:
+            if work not in self._progress:
                 self._note_download(to, mark)
             self._progress[work] = VaultJobState(
                 stage=Stage.WORKING, bytes_done=fields["done"], bytes_total=fields["total"]
             )
 
-        self._progress[work] = VaultJobState(stage=Stage.WAITING)
-        engine = self._engines.start({**order, "is_repeated": mark.exists()}, report)
-        self._fetches[work] = engine
-        return engine
+        self._progress.pop(work, None)
+        self._fetches[work] = self._engines.start({**order, "is_repeated": mark.exists()}, report)
 
     def _note_download(self, to: str, mark: Path) -> None:
         """Record that a directory was empty, and end the copy of a target that was lost there."""

@@ -62,6 +62,7 @@ class Schedule:
         # Orders ``stop`` with the start of an engine, and with the storing of its outcome.
         self._lock = threading.Lock()
         self._engine: Engine | None = None
+        self._previous: Schedule | None = None
         self._thread = threading.Thread(target=self._run, daemon=True)
 
     def start(self, after: Schedule | None, *, forgets_vanished: bool = False) -> None:
@@ -88,33 +89,44 @@ class Schedule:
         if self._previous is not None:
             self._previous._thread.join()
             self._previous = None
-        gap_s, retry_s = GAP_S, RETRY_S
+        gap_s, delay_s, retry_s = GAP_S, 0.0, RETRY_S
         while not self._stopped.is_set():
-            self._changed.clear()
-            result = self._round()
+            result = self._round(delay_s)
             if result is not None:
                 gap_s = min(GAP_MAX_S, GAP_S + GAP_S_PER_MIB * result["manifest_bytes"] / 2**20)
             if result is None or (result["again"] and not result["sent_bytes"]):
                 wait_s, retry_s = retry_s, min(RETRY_MAX_S, 2 * retry_s)
             else:
                 wait_s, retry_s = 0.0 if result["again"] else self._until_comparison_s(), RETRY_S
-            self._stopped.wait(gap_s)
-            self._changed.wait(max(0.0, wait_s - gap_s))
+            ended_s = self._clock.boottime_s()
+            self._changed.wait(wait_s)
+            self._changed.clear()
+            # The engine waits for the gap, and counts what is pending meanwhile.
+            delay_s = max(0.0, ended_s + gap_s - self._clock.boottime_s())
+        self._drop_links()
+
+    def _drop_links(self) -> None:
+        """A killed engine leaves its links, which keep compacted segments on the disk."""
+        shutil.rmtree(Path(self.known.url) / STAGING, ignore_errors=True)
 
     def _until_comparison_s(self) -> float:
         last, now = self.outcome.state.compared_at, self._clock.now()
         return 0.0 if last is None or last > now else (last + COMPARE_PERIOD - now).total_seconds()
 
-    def _round(self) -> Mapping[str, Any] | None:
+    def _round(self, delay_s: float) -> Mapping[str, Any] | None:
         """Run a round and record its outcome; return None if it has failed."""
         settings, result = self.settings, None
+        is_due = self._until_comparison_s() <= 0
         order: UploadOrder = {
             "do": "upload",
             **self.known.access,
             "bucket": access_to(settings.place, settings.key, settings.mib_per_s),
             "vault": settings.vault,
             "min_age_days": self._min_age_days,
-            "compares": self._until_comparison_s() <= 0,
+            "delay_s": delay_s,
+            # Only a comparison knows of damage that a round could not repair.
+            "compares": is_due or bool(self.outcome.state.problems),
+            "inspects": is_due,
             "forgets_vanished": self._forgets_vanished,
         }
         counts: list[int | None] = [None]
@@ -131,15 +143,14 @@ class Schedule:
             engine.wait()
             result = engine.result.result()
         except (EngineFault, NovacronError) as error:
-            # A killed engine has left its links, which keep compacted segments on the disk.
-            shutil.rmtree(Path(self.known.url) / STAGING, ignore_errors=True)
+            self._drop_links()
             if not self._stopped.is_set():
                 log.warning("the copy of %s is postponed: %s", self.known.url, error)
                 self.update(
                     problems=(str(error),), pending_bytes=counts[0], findings=self._recent()
                 )
         else:
-            self._take(result, order["compares"])
+            self._take(result, is_due)
         self._store()
         return result
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import math
 import os
+import threading
 import time
 from collections.abc import Callable, Mapping
 from itertools import islice
@@ -25,8 +27,8 @@ Send = Callable[[Mapping[str, Any]], None]
 
 # The kernel derives the priority of I/O from it.
 NICENESS = 10
-# Backups that are made during a long upload count as pending after this time.
-RECOUNT_PERIOD_S = 60.0
+# Backups that are made during a round count as pending after this time.
+RECOUNT_PERIOD_S = 10.0
 POINTS_MAX = 50
 
 
@@ -46,7 +48,7 @@ def carry_out(order: BucketOrder, send: Send) -> Mapping[str, Any]:
 def _claim(order: ClaimOrder, source: DirectorySource, seal: Seal, me: Owner) -> Mapping[str, Any]:
     bucket = S3Bucket(**order["bucket"])
     ownership.check_claim(bucket, seal, source.path, me, order["take_over"])
-    checks = protection.check(bucket, order["min_age_days"])
+    checks = protection.check(bucket, math.ceil(order["min_age_days"]))
     if not order["dry_run"]:
         failed = [check["detail"] for check in checks if check["verdict"] == "failed"]
         if failed and not order["allow_unprotected"]:
@@ -62,31 +64,42 @@ def _claim(order: ClaimOrder, source: DirectorySource, seal: Seal, me: Owner) ->
 def _upload(
     order: UploadOrder, source: DirectorySource, seal: Seal, me: Owner, send: Send
 ) -> Mapping[str, Any]:
-    url = order["bucket"]["url"]
-    pending, counted_s = _pending(source, seal, url), time.monotonic()
-    send({"event": "progress", "pending": pending})
+    sent, ended = 0, threading.Event()
+
+    def count() -> None:
+        pending = _pending(source, seal, order["bucket"]["url"])
+        send({"event": "progress", "pending": pending and max(1, pending - sent)})
+
+    def recount() -> None:
+        while not ended.wait(RECOUNT_PERIOD_S):
+            count()
 
     def progress(done: int, _total: int) -> None:
-        nonlocal pending, counted_s
+        nonlocal sent
+        sent = done
         # Only now: a restore may have waited for the locks under which the files were linked.
         with contextlib.suppress(OSError):
             os.setpriority(os.PRIO_PROCESS, 0, NICENESS)
-        if time.monotonic() - counted_s > RECOUNT_PERIOD_S:
-            pending, counted_s = _pending(source, seal, url), time.monotonic()
-        send({"event": "progress", "pending": pending and max(1, pending - done)})
 
-    bucket = S3Bucket(**order["bucket"])
-    options = Options(order["compares"], order["forgets_vanished"])
+    count()
+    counting = threading.Thread(target=recount, daemon=True)
+    counting.start()
     try:
+        time.sleep(order["delay_s"])
+        bucket = S3Bucket(**order["bucket"])
+        options = Options(order["compares"], order["forgets_vanished"])
         result: dict[str, Any] = {**Round(source, bucket, seal, me).run(options, progress)}
     finally:
-        send({"event": "progress", "pending": _pending(source, seal, url)})
+        ended.set()
+        counting.join()
+        sent = 0
+        count()
     result["backups"].pop(TARGET, None)
     result["manifest_bytes"] = (source.path / MANIFEST).stat().st_size
-    if order["compares"]:
+    if order["inspects"]:
         with contextlib.suppress(Fault):  # The round counts without these.
-            result["protection"] = protection.check(bucket, order["min_age_days"])
-            result["stored_bytes"] = sum(stored.size for stored in bucket.versions())
+            result["protection"] = protection.check(bucket, math.ceil(order["min_age_days"]))
+            result["stored_bytes"] = bucket.stored_bytes()
     return result
 
 

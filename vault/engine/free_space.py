@@ -17,6 +17,8 @@ from typing import Any
 from borg.helpers import format_file_size
 from borg.repository import Repository
 
+from vault.bucket.manifest import STAGING
+
 MIB = 1024 * 1024
 RESERVE = ".novacron-reserve"
 _DRAFT = f"{RESERVE}.draft"
@@ -78,6 +80,12 @@ def compact(repository: Any, begin: Callable[[], object]) -> None:
     Raises InsufficientFreeSpaceError after it has freed as much as the available space allows.
     """
     in_directory = isinstance(repository, DirectoryRepository)
+    if in_directory and (Path(repository.path).parent / STAGING).exists():
+        begin()
+        if shutil.disk_usage(repository.path).free < PLENTY_BYTES + sum(
+            repository._copied(THRESHOLDS[-1])
+        ):
+            _drop_links(Path(repository.path).parent)
     if not in_directory or shutil.disk_usage(repository.path).free > PLENTY_BYTES:
         begin()
         repository.commit(compact=True, threshold=THRESHOLDS[-1])
@@ -96,14 +104,22 @@ def check_headroom(repository: Any) -> None:
     if isinstance(repository, DirectoryRepository):
         path = repository.path
         if shutil.disk_usage(path).free < _reserve_bytes(path):
+            _drop_links(Path(path).parent)
+        if shutil.disk_usage(path).free < _reserve_bytes(path):
             raise OSError(errno.ENOSPC, os.strerror(errno.ENOSPC))
 
 
 def release_reserve(url: str) -> None:
-    """Delete a target's reserve if its space is needed."""
+    """Delete a target's reserve, and an upload's links, if their space is needed."""
     if shutil.disk_usage(url).free < PLENTY_BYTES:
         for path in (Path(url) / RESERVE, Path(url) / _DRAFT):
             path.unlink(missing_ok=True)
+        _drop_links(Path(url))
+
+
+def _drop_links(target: Path) -> None:
+    """Delete an upload's links, which keep compacted segments. Its round fails, and is repeated."""
+    shutil.rmtree(target / STAGING, ignore_errors=True)
 
 
 def keep_reserve(url: str) -> None:

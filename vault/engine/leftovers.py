@@ -9,7 +9,7 @@ from borg.helpers import Manifest
 from borg.repository import LoggedIO, Repository
 
 from vault.engine import targets, unfinished
-from vault.engine.faults import name_of
+from vault.engine.faults import Fault, name_of
 from vault.engine.repositories import Opened, Place, compact, drop_unfinished, writing
 from vault.engine.settings import settings
 
@@ -24,6 +24,15 @@ def free(place: Place, vm: str) -> None:
     """
     targets.check(place)
     left = unfinished.Unfinished(place.url, vm)
+    if unfinished.is_marked(settings.home, left):
+        _free_unfinished(place, vm, left)
+    if unfinished.is_marked(settings.home, left, unfinished.UNCOMPACTED):
+        compact(place, vm)
+    if unfinished.is_marked(settings.home, left, unfinished.UNCOMPACTED):
+        raise Fault("unavailable", f"{place.repository(vm)} is being read")
+
+
+def _free_unfinished(place: Place, vm: str, left: unfinished.Unfinished) -> None:
     try:
         with writing(place, vm) as opened:
             if not unfinished.is_marked(settings.home, left):

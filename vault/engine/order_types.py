@@ -171,13 +171,15 @@ class ClaimOrder(Access):
 
 
 class UploadOrder(Access):
-    """One round. With ``compares``, the protection is checked too."""
+    """One round, after ``delay_s``. ``inspects``: check the protection, and sum up all versions."""
 
     do: Literal["upload"]
     bucket: BucketAccess
     vault: str
     min_age_days: float
+    delay_s: float
     compares: bool
+    inspects: bool
     forgets_vanished: bool
 
 

@@ -28,9 +28,9 @@ from borg.helpers.manifest import NoManifestError
 from borg.remote import RemoteRepository
 from borg.repository import Repository
 
-from vault.bucket.manifest import MANIFEST, NEXT, STAGING
+from vault.bucket.manifest import MANIFEST, NEXT
 from vault.bucket.ownership import write_durably
-from vault.engine import counters, free_space
+from vault.engine import counters, free_space, unfinished
 from vault.engine.faults import Fault
 from vault.engine.free_space import DirectoryRepository
 from vault.engine.settings import settings
@@ -102,7 +102,15 @@ def frozen(place: Place, name: str) -> Iterator[Opened]:
 
 
 def without_compaction(place: Place, name: str) -> contextlib.AbstractContextManager[None]:
-    return _lock(place.repository(name), "read", fcntl.LOCK_SH, FLOCK_WAIT_S)
+    url = place.repository(name)
+    _copy_mark(url).parent.mkdir(exist_ok=True)
+    _copy_mark(url).touch()
+    return _lock(url, "read", fcntl.LOCK_SH, FLOCK_WAIT_S)
+
+
+def _copy_mark(url: str) -> Path:
+    """Return the file that exists once an upload has read a repository."""
+    return settings.home / "copied" / _file_name(url)
 
 
 def deletion_mark(repository_id: str) -> Path:
@@ -165,15 +173,27 @@ def commit_deletion(place: Place, name: str, opened: Opened) -> None:
 def compact(place: Place, name: str) -> None:
     """Free the space of deleted backups, unless somebody reads. Safe to kill at any moment.
 
-    A repository without any backup goes, too.
+    A repository without any backup goes, too. One that an upload may be reading gets a marker, for
+    which the vault tries again.
     """
+    record = unfinished.clear
+    try:
+        _compact(place, name)
+    except Fault:
+        if _copy_mark(place.repository(name)).exists():
+            record = unfinished.mark
+    finally:
+        record(settings.home, unfinished.Unfinished(place.url, name), unfinished.UNCOMPACTED)
+
+
+def _compact(place: Place, name: str) -> None:
     url = place.repository(name)
     unused: tuple[str, ...] = ()
-    with contextlib.suppress(Fault), contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as stack:
         stack.enter_context(_lock(url, "read", fcntl.LOCK_EX, 0))
         opened = stack.enter_context(writing(place, name))
         stack.enter_context(committing(place, name, opened))
-        if opened.manifest.archives:
+        if opened.manifest.archives or name == TARGET:
             manifest = opened.repository.get(Manifest.MANIFEST_ID)
             # Putting anything begins the transaction that a commit needs.
             begin = functools.partial(opened.repository.put, Manifest.MANIFEST_ID, manifest)
@@ -298,12 +318,13 @@ def _destroy(url: str, repository: Any) -> bool:
     path = Path(url)
     aside = path.with_name(f"{DELETED_PREFIX}{path.name}")
     shutil.rmtree(aside, ignore_errors=True)
-    if any((path.parent / name).exists() for name in (MANIFEST, NEXT, STAGING)):
+    if _copy_mark(url).exists() or any((path.parent / it).exists() for it in (MANIFEST, NEXT)):
         mark = deletion_mark(repository.id.hex())
         mark.parent.mkdir(exist_ok=True)
         write_durably(mark, b"")
     repository.close()
     path.rename(aside)
+    _copy_mark(url).unlink(missing_ok=True)
     for left in path.parent.glob(f"{DELETED_PREFIX}*"):
         shutil.rmtree(left, ignore_errors=True)
     return True

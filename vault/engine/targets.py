@@ -63,7 +63,8 @@ def adopt(place: Place) -> Mapping[str, Any]:
         pass  # the passphrase is right
     for name in (TARGET, *vms(place)):
         # Only the history tells whether what is there is a copy that has yet to end.
-        unfinished.clear(settings.home, unfinished.Unfinished(place.url, name))
+        for kind in (unfinished.UNFINISHED, unfinished.UNCOMPACTED):
+            unfinished.clear(settings.home, unfinished.Unfinished(place.url, name), kind)
         with contextlib.suppress(Repository.DoesNotExist):
             forget_history(place, name)
     return survey(place)

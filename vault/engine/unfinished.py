@@ -15,6 +15,8 @@ from typing import NamedTuple
 from shared.runtime import durable_files
 
 _MODE = 0o600
+# The kinds of markers. The second is for a compaction that an upload may have prevented.
+UNFINISHED, UNCOMPACTED = "unfinished", "uncompacted"
 
 
 class Unfinished(NamedTuple):
@@ -24,25 +26,25 @@ class Unfinished(NamedTuple):
     vm: str
 
 
-def mark(home: Path, place: Unfinished) -> None:
-    path = _path(home, place)
+def mark(home: Path, place: Unfinished, kind: str = UNFINISHED) -> None:
+    path = _path(home, place, kind)
     path.parent.mkdir(exist_ok=True)
     if not path.exists():
         durable_files.replace(path, json.dumps(place).encode(), _MODE)
 
 
-def clear(home: Path, place: Unfinished) -> None:
-    _path(home, place).unlink(missing_ok=True)
+def clear(home: Path, place: Unfinished, kind: str = UNFINISHED) -> None:
+    _path(home, place, kind).unlink(missing_ok=True)
 
 
-def is_marked(home: Path, place: Unfinished) -> bool:
-    return _path(home, place).exists()
+def is_marked(home: Path, place: Unfinished, kind: str = UNFINISHED) -> bool:
+    return _path(home, place, kind).exists()
 
 
-def marked(home: Path) -> list[Unfinished]:
+def marked(home: Path, kind: str = UNFINISHED) -> list[Unfinished]:
     """Return all repositories with a mark."""
     found = []
-    for path in sorted((home / "unfinished").glob("*.json")):
+    for path in sorted((home / kind).glob("*.json")):
         try:
             found.append(Unfinished(*json.loads(path.read_bytes())))
         except (OSError, ValueError, TypeError):
@@ -50,6 +52,6 @@ def marked(home: Path) -> list[Unfinished]:
     return found
 
 
-def _path(home: Path, place: Unfinished) -> Path:
+def _path(home: Path, place: Unfinished, kind: str) -> Path:
     name = hashlib.sha256(json.dumps(place).encode()).hexdigest()
-    return home / "unfinished" / f"{name}.json"
+    return home / kind / f"{name}.json"

@@ -1,6 +1,6 @@
 ---
 # What borg recommends is for mounting backups.
-- name: Install borg
+- name: Install borg and rclone
   ansible.builtin.include_role:
     name: novacron.cluster.release
     tasks_from: packages
@@ -8,6 +8,7 @@
     release_packages:
       - borgbackup
       - openssh-client
+      - rclone
     release_recommended: false
 
 - name: Install the vault
