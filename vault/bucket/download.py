@@ -9,13 +9,11 @@ from __future__ import annotations
 import shutil
 from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
-from itertools import islice
 from pathlib import Path
-from typing import NamedTuple
 
 from vault.bucket.manifest import (
-    HEAD_BYTES_MAX,
     MANIFEST,
+    OWN,
     File,
     Head,
     Manifest,
@@ -24,41 +22,34 @@ from vault.bucket.manifest import (
     objects_of,
     sha256_of,
 )
-from vault.bucket.ownership import sync, write_durably
+from vault.bucket.ownership import Point, authentic, manifest_versions, ranked, sync, write_durably
 from vault.bucket.port import Bucket, Progress, Stored
 from vault.engine.faults import Fault
 
 PARTIAL = ".novacron-download"
 # Has a vanished repository whose VM has got a new one since.
 SUPERSEDED = ".superseded"
-# So many manifests are compared, since a stolen key can put an old one on top.
-COMPARED = 50
+# In PARTIAL: the names that the last step moves out of it. All others belong to the user.
+PLACED = ".placed"
 # borg needs space for its first commit.
 SPARE_BYTES = 1024**3
 _IGNORED = {"lost+found", ".novacron-reserve"}
 
 
-class Point(NamedTuple):
-    """A recovery point: one version of the manifest."""
-
-    stored: Stored
-    head: Head
-
-
 def points(bucket: Bucket, seal: Seal, at_s: float | None = None) -> Iterator[Point]:
     """Yield the recovery points up to a time, the newest first. Raises Fault if there is none."""
-    versions = [stored for stored in bucket.versions(MANIFEST) if stored.key == MANIFEST]
+    versions = list(manifest_versions(bucket))
     if not versions:
         raise Fault("no_copy", f"{bucket.url} has no {MANIFEST}: check the bucket and the prefix")
-    early = [stored for stored in versions if at_s is None or stored.at_s <= at_s]
+    # People see a point's time in whole seconds, and must be able to choose it by that.
+    early = [it for it in versions if at_s is None or it.at_s <= at_s or int(it.at_s) == at_s]
     if not early:
         oldest = datetime.fromtimestamp(min(stored.at_s for stored in versions), UTC)
         raise Fault("too_early", f"the oldest recovery point is from {oldest:%Y-%m-%dT%H:%M:%SZ}")
     has_any = False
-    for stored in (stored for stored in early if not stored.is_archived):
-        if head := seal.read_head(bucket.read(MANIFEST, stored.version, HEAD_BYTES_MAX)):
-            has_any = True
-            yield Point(stored, head)
+    for point in authentic(bucket, seal, early):
+        has_any = True
+        yield point
     if not has_any and any(stored.is_archived for stored in early):
         raise _archived([MANIFEST])
     if not has_any:
@@ -68,8 +59,8 @@ def points(bucket: Bucket, seal: Seal, at_s: float | None = None) -> Iterator[Po
 def choose(bucket: Bucket, seal: Seal, at_s: float | None) -> tuple[Stored, Manifest, bytes]:
     """Return the newest whole manifest up to a time. Raises Fault."""
     found = points(bucket, seal, at_s)
-    while batch := list(islice(found, COMPARED)):
-        for point in sorted(batch, key=lambda p: (-p.head["sequence"], p.stored.at_s)):
+    while batch := ranked(found):
+        for point in batch:
             data = bucket.read(MANIFEST, point.stored.version)
             if data is not None and (manifest := seal.read_manifest(data)) is not None:
                 return point.stored, manifest, data
@@ -81,7 +72,9 @@ def selected(manifest: Manifest, only: Collection[str]) -> dict[str, Repository]
     names = {repository["name"] for repository in manifest.repositories.values()}
     if unknown := sorted(set(only) - names):
         raise Fault("not_found", f"the copy has no repository {', '.join(unknown)}")
-    wanted = {*only, "novacron"} if only else names
+    if OWN not in names:
+        raise Fault("backup_damaged", "the manifest lacks the target's own repository")
+    wanted = {*only, OWN} if only else names
     return {key: it for key, it in manifest.repositories.items() if it["name"] in wanted}
 
 
@@ -91,8 +84,8 @@ def check_place(to: Path, size: int) -> int:
     if not existing.is_dir():
         raise Fault("unfit_place", f"{existing} is no directory: is its file system mounted?")
     names = {path.name for path in to.iterdir()} - _IGNORED if to.exists() else set()
-    if names and PARTIAL not in names:
-        raise Fault("not_empty", f"{to} is not empty: it has {', '.join(sorted(names)[:3])}")
+    if others := sorted(names - {PARTIAL, *_placed(to)}):
+        raise Fault("not_empty", f"{to} is not empty: it has {', '.join(others[:3])}")
     free = shutil.disk_usage(existing).free
     arrived = sum(path.stat().st_size for path in to.rglob("*") if path.is_file()) if names else 0
     if free + arrived < size + min(size, SPARE_BYTES):
@@ -164,39 +157,39 @@ def _resume(to: Path, files: dict[str, File]) -> None:
     partial = to / PARTIAL
     to.mkdir(mode=0o700, exist_ok=True)
     partial.mkdir(exist_ok=True)
-    (to / MANIFEST).unlink(missing_ok=True)
-    shutil.rmtree(to / SUPERSEDED, ignore_errors=True)
-    for placed in [path for path in to.iterdir() if (path / "config").is_file()]:
-        if (partial / placed.name).exists():
-            shutil.rmtree(placed)
-        else:
-            placed.rename(partial / placed.name)
+    for name in [name for name in _placed(to) if (to / name).exists()]:
+        shutil.rmtree(partial / name, ignore_errors=True)
+        (to / name).rename(partial / name)
     for path in [path for path in partial.rglob("*") if path.is_file()]:
         if str(path.relative_to(partial)) not in files:
             path.unlink()
 
 
+def _placed(to: Path) -> list[str]:
+    """A directory with the target's own repository is a target, and may have newer backups."""
+    path = to / PARTIAL / PLACED
+    return path.read_text().split() if path.exists() and not (to / OWN).exists() else []
+
+
 def _put_in_place(to: Path, repositories: dict[str, Repository], manifest: bytes | None) -> None:
     """The target's own repository comes last: it makes the directory a target."""
+    partial = to / PARTIAL
+    folders: dict[str, str] = {}
+    for repository in sorted(repositories.values(), key=lambda it: it["vanished"]):
+        name, folder = repository["name"], repository["folder"]
+        folders[f"{SUPERSEDED}/{folder}" if name in folders else name] = folder
+    own = folders.pop(OWN)
     if manifest is not None:
-        write_durably(to / MANIFEST, manifest)
-    order = sorted(repositories.values(), key=lambda it: (it["name"] == "novacron", it["vanished"]))
-    last = None
-    for repository in order:
-        place = to / repository["name"]
-        if place.exists() or (last is not None and repository["name"] == "novacron"):
-            place = to / SUPERSEDED / repository["folder"]
-            place.parent.mkdir(exist_ok=True)
-        elif repository["name"] == "novacron":
-            last = repository
-            continue
-        (to / PARTIAL / repository["folder"]).rename(place)
-    if last is None:
-        raise Fault("backup_damaged", "the manifest lacks the target's own repository")
+        write_durably(partial / MANIFEST, manifest)
+        folders[MANIFEST] = MANIFEST
+    write_durably(partial / PLACED, "\n".join({it.partition("/")[0] for it in folders}).encode())
+    for place, folder in folders.items():
+        (to / place).parent.mkdir(exist_ok=True)
+        (partial / folder).rename(to / place)
     sync(to)
-    (to / PARTIAL / last["folder"]).rename(to / "novacron")
-    shutil.rmtree(to / PARTIAL)
+    (partial / own).rename(to / OWN)
     sync(to)
+    shutil.rmtree(partial)
 
 
 def _is_whole(path: Path, file: File) -> bool:

@@ -19,6 +19,10 @@ FORMAT = 1
 MANIFEST, OWNER = "manifest.json", "owner.json"
 # In the target: the manifest that is being sent, and the links to the files of an upload.
 NEXT, STAGING = ".manifest-next.json", ".novacron-upload"
+# In the target, while the last round has reached its end and has left no damaged object.
+SOUND = ".manifest-sound"
+# The target's own repository, without which a directory is no target.
+OWN = "novacron"
 HEAD_BYTES_MAX = 4096
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._~-]*")
 _FILE = re.compile(r"config|README|(index|hints|integrity)\.\d+|data/\d+/\d+")
@@ -35,7 +39,7 @@ class File(TypedDict):
 
 class Repository(TypedDict):
     """``folder`` has its objects. ``backups`` are its archives. It has ``vanished`` from the target
-    without a deletion by the vault.
+    without a deletion by the vault. ``differs`` says why the target's does not continue it.
     """
 
     name: str
@@ -44,15 +48,20 @@ class Repository(TypedDict):
     nonce: str
     backups: list[str]
     vanished: bool
+    differs: str
     files: dict[str, File]
 
 
 class Head(TypedDict):
-    """``id`` is random. ``sequence`` rises by one with each manifest, whoever writes it."""
+    """``id`` is random, and ``copy`` is the id of the first manifest. ``sequence`` rises by one
+    with each manifest, whoever writes it. ``after_s`` is the server's time of the one before.
+    """
 
     format: int
     id: str
+    copy: str
     sequence: int
+    after_s: float
     url: str
     at_s: float
     writer: str
@@ -83,6 +92,10 @@ def objects_of(repositories: dict[str, Repository]) -> dict[str, File]:
     }
 
 
+def is_repository_name(name: str) -> bool:
+    return _NAME.fullmatch(name) is not None
+
+
 def is_repository_file(name: str) -> bool:
     return _FILE.fullmatch(name) is not None
 
@@ -103,9 +116,7 @@ class Seal:
         figures = {
             "format": FORMAT,
             "size": sum(file["size"] for file in objects_of(repositories).values()),
-            "backups": sum(
-                len(r["backups"]) for r in repositories.values() if r["name"] != "novacron"
-            ),
+            "backups": sum(len(r["backups"]) for r in repositories.values() if r["name"] != OWN),
             "sha256": hashlib.sha256(body).hexdigest(),
         }
         return self._sealed("manifest", head | figures) + body

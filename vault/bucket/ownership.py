@@ -7,20 +7,40 @@ written. A target that does not know the bucket's manifest is older, or another 
 from __future__ import annotations
 
 import os
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from vault.bucket.manifest import HEAD_BYTES_MAX, MANIFEST, NEXT, OWNER, Manifest, Owner, Seal
-from vault.bucket.port import Bucket
+from vault.bucket.manifest import (
+    HEAD_BYTES_MAX,
+    MANIFEST,
+    NEXT,
+    OWNER,
+    Head,
+    Manifest,
+    Owner,
+    Seal,
+)
+from vault.bucket.port import Bucket, Stored
 from vault.engine.faults import Fault
 
 
+class Point(NamedTuple):
+    """A recovery point: one version of the manifest."""
+
+    stored: Stored
+    head: Head
+
+
 class Standing(NamedTuple):
-    """``last`` is the manifest to continue; it must be written again unless it ``is_stored``."""
+    """``last`` is the target's manifest to continue, and ``newest`` the bucket's.
+
+    ``is_intent``: ``last`` is the next manifest, whose arrival no round has seen.
+    """
 
     last: Manifest | None
-    is_stored: bool
-    findings: list[str]
+    newest: Point | None
+    is_intent: bool
 
 
 def write_durably(path: Path, data: bytes) -> None:
@@ -40,59 +60,92 @@ def sync(path: Path) -> None:
         os.close(descriptor)
 
 
-def check_claim(bucket: Bucket, seal: Seal, target: Path, me: Owner, take_over: str) -> None:
-    """Raise Fault unless a vault may begin to copy a target to a prefix. Writes nothing."""
-    data = bucket.read(OWNER, limit=HEAD_BYTES_MAX)
-    owner, found = seal.read_owner(data), standing(bucket, seal, target)
-    if owner is None and found.last is None:
-        if data is not None:
-            detail = f"{bucket.url} is the copy of a target with another passphrase"
-            raise Fault("prefix_in_use", f"{detail}: choose another prefix")
-        if (other := next(bucket.objects(), None)) is not None:
-            detail = f"{bucket.url} has other files, such as {other.key}"
-            raise Fault("prefix_in_use", f"{detail}: choose an empty prefix")
-    if owner is not None and owner["writer"] != me["writer"] and take_over != owner["vault"]:
-        raise _owned(bucket, owner)
+def manifest_versions(bucket: Bucket) -> Iterator[Stored]:
+    return (stored for stored in bucket.versions(MANIFEST) if stored.key == MANIFEST)
 
 
-def check_owner(bucket: Bucket, seal: Seal, me: Owner) -> list[str]:
-    """Raise Fault if another vault has taken the prefix over; return findings."""
-    owner = seal.read_owner(bucket.read(OWNER, limit=HEAD_BYTES_MAX))
-    if owner is None:
-        bucket.write(OWNER, seal.owner(me))
-        return [f"{OWNER} was deleted or replaced in the bucket, and was written again"]
-    if owner["writer"] != me["writer"]:
-        raise _owned(bucket, owner)
-    return []
+def authentic(bucket: Bucket, seal: Seal, versions: Iterable[Stored]) -> Iterator[Point]:
+    for stored in (stored for stored in versions if not stored.is_archived):
+        if head := seal.read_head(bucket.read(MANIFEST, stored.version, HEAD_BYTES_MAX)):
+            yield Point(stored, head)
+
+
+def ranked(points: Iterator[Point]) -> list[Point]:
+    """Take points, the last stored first, until the newest is among them; return that first.
+
+    A stolen key can put any number of old manifests on top. What was stored before a manifest's
+    predecessor cannot be newer than it.
+    """
+    taken, best = [], None
+    for point in points:
+        taken.append(point)
+        best = point if best is None else min(point, best, key=_age)
+        if point.stored.at_s < best.head["after_s"]:
+            break
+    return sorted(taken, key=_age)
 
 
 def standing(bucket: Bucket, seal: Seal, target: Path) -> Standing:
-    """Raises Fault for a target that is older than the bucket's manifest."""
-    head = seal.read_head(bucket.read(MANIFEST, limit=HEAD_BYTES_MAX))
-    local = [seal.read_manifest(_content(target / name)) for name in (NEXT, MANIFEST)]
-    known = [manifest for manifest in local if manifest is not None]
-    if same := [manifest for manifest in known if head and manifest.head["id"] == head["id"]]:
-        return Standing(same[0], True, [])
-    last = next((m for m in reversed(known) if m.head["url"] == bucket.url), None)
-    if head is not None and (last is None or head["sequence"] >= last.head["sequence"]):
+    """Raises Fault for a target that does not continue the bucket's newest manifest."""
+    newest = next(iter(ranked(authentic(bucket, seal, manifest_versions(bucket)))), None)
+    theirs = "" if newest is None else newest.head["id"]
+    intent, written = (seal.read_manifest(_content(target / name)) for name in (NEXT, MANIFEST))
+    ours = [
+        manifest
+        for manifest in (intent, written)
+        if manifest and (manifest.head["url"] == bucket.url or manifest.head["id"] == theirs)
+    ]
+    if newest is not None and not any(manifest.head["id"] == theirs for manifest in ours):
+        head = ours[-1].head if ours else None
+        is_same_copy = head is not None and head["copy"] == newest.head["copy"]
+        if head is None or not is_same_copy or head["sequence"] <= newest.head["sequence"]:
+            raise Fault(
+                "target_older",
+                f"{target} is older than the copy in {bucket.url}, or another target has "
+                "continued that copy. Recover the copy (novacron backup target adopt), or choose "
+                "another prefix",
+            )
+    last = ours[0] if ours else None
+    return Standing(last, newest, last is not None and last is intent)
+
+
+def check_claim(bucket: Bucket, seal: Seal, target: Path, me: Owner, take_over: str) -> None:
+    """Raise Fault unless a vault may begin to copy a target to a prefix. Writes nothing."""
+    newest = standing(bucket, seal, target).newest
+    if check_owner(bucket, seal, me, newest, take_over) or newest is not None:
+        return
+    if bucket.read(OWNER, limit=HEAD_BYTES_MAX) is not None:
+        detail = f"{bucket.url} is the copy of a target with another passphrase"
+        raise Fault("prefix_in_use", f"{detail}: choose another prefix")
+    if (other := next(bucket.objects(), None)) is not None:
+        detail = f"{bucket.url} has other files, such as {other.key}"
+        raise Fault("prefix_in_use", f"{detail}: choose an empty prefix")
+
+
+def check_owner(
+    bucket: Bucket, seal: Seal, me: Owner, newest: Point | None, take_over: str = ""
+) -> bool:
+    """Raise Fault if another vault writes to the prefix; return whether that has a marker.
+
+    Without one, the newest manifest tells the owner.
+    """
+    owner = seal.read_owner(bucket.read(OWNER, limit=HEAD_BYTES_MAX))
+    if owner is not None:
+        vault, is_mine = owner["vault"], owner["writer"] == me["writer"]
+    else:
+        vault = me["vault"] if newest is None else newest.head["writer"]
+        is_mine = vault == me["vault"]
+    if not is_mine and take_over != vault:
         raise Fault(
-            "target_older",
-            f"{target} is older than the copy in {bucket.url}, or another target has continued "
-            "that copy. Recover the copy (novacron backup target adopt), or choose another prefix",
+            "other_writer",
+            f"vault {vault} writes to {bucket.url}. If that vault is gone for good, replace it "
+            f"with --take-over {vault}",
         )
-    if last is None:
-        return Standing(None, False, [])
-    is_first = local[1] is None or local[1].head["url"] != bucket.url
-    finding = f"{MANIFEST} was deleted or replaced in the bucket, and was written again"
-    return Standing(last, False, [] if is_first else [finding])
+    return owner is not None
 
 
-def settle_intent(bucket: Bucket, seal: Seal, target: Path) -> None:
-    """Record that the last round's manifest has arrived, if it has. Raises as ``standing``."""
-    found, intended = standing(bucket, seal, target), seal.read_head(_content(target / NEXT))
-    if found.is_stored and found.last is not None and found.last.head == intended:
-        (target / NEXT).replace(target / MANIFEST)
-        sync(target)
+def _age(point: Point) -> tuple[int, float]:
+    return -point.head["sequence"], point.stored.at_s
 
 
 def _content(path: Path) -> bytes | None:
@@ -100,11 +153,3 @@ def _content(path: Path) -> bytes | None:
         return path.read_bytes()
     except FileNotFoundError:
         return None
-
-
-def _owned(bucket: Bucket, owner: Owner) -> Fault:
-    return Fault(
-        "other_writer",
-        f"vault {owner['vault']} writes to {bucket.url}. If that vault is gone for good, replace "
-        f"it with --take-over {owner['vault']}",
-    )

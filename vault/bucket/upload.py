@@ -18,9 +18,12 @@ from typing import NamedTuple, TypedDict
 
 from vault.bucket import ownership
 from vault.bucket.manifest import (
+    HEAD_BYTES_MAX,
     MANIFEST,
     NEXT,
+    OWN,
     OWNER,
+    SOUND,
     STAGING,
     File,
     Manifest,
@@ -28,10 +31,11 @@ from vault.bucket.manifest import (
     Repository,
     Seal,
     is_repository_file,
+    is_repository_name,
     objects_of,
     sha256_of,
 )
-from vault.bucket.port import Bucket, Committed, Present, Progress, Source
+from vault.bucket.port import Bucket, Committed, Present, Progress, Source, Stored
 from vault.engine.faults import Fault
 
 # A round takes no further repository beyond this, so a first upload has manifests on its way, and
@@ -60,7 +64,7 @@ class Result(TypedDict):
 
 class Options(NamedTuple):
     """``compares``: every object is compared with the manifest. ``forgets_vanished``: a person
-    gives up the repositories that have vanished from the target.
+    gives up what the bucket has of repositories that have vanished, or differ, in the target.
     """
 
     compares: bool = False
@@ -87,107 +91,144 @@ class Round:
         self._staged: dict[str, File] = {}
         self._findings: list[str] = []
         self._problems: list[str] = []
+        # The names of the repositories that this round could not bring up to date.
+        self._behind: set[str] = set()
         self._pending_bytes, self._again = 0, False
 
     def run(self, options: Options, progress: Progress) -> Result:
         """Raises Fault, OSError."""
-        self._source.require()
-        # First, so that an older target leaves even a missing marker alone.
-        last, is_stored, self._findings = ownership.standing(
-            self._bucket, self._seal, self._source.path
-        )
-        self._findings += ownership.check_owner(self._bucket, self._seal, self._me)
+        found = self._check()
+        last, sound = found.last, self._source.path / SOUND
+        compares = options.compares or not sound.exists()
+        sound.unlink(missing_ok=True)
+        ownership.sync(self._source.path)
+        if found.is_intent:
+            # It may still arrive, so no other manifest may take its place in the sequence.
+            self._send_manifest(found.newest)
+        is_stored = last is not None and self._is_stored(last, whole=compares)
         before = {} if last is None else last.repositories
         self._repositories = copy.deepcopy(before)
-        compares = options.compares or not is_stored or bool(self._findings)
-        current = {found.key: found for found in self._bucket.objects()} if compares else {}
-        if compares:
-            expected = objects_of(before).items()
-            self._damaged = {
-                key
-                for key, file in expected
-                if key not in current
-                or (current[key].size, current[key].etag) != (file["size"], file["etag"])
-            }
-            if is_stored and self._seal.read_manifest(self._bucket.read(MANIFEST)) is None:
-                is_stored = False
-                self._findings.append(
-                    f"{MANIFEST} was damaged in the bucket, and was written again"
-                )
+        listed = self._compare() if compares or not is_stored or self._findings else set()
         shutil.rmtree(self._staging, ignore_errors=True)
         try:
             with self._held:
-                self._stage_all(options)
+                self._stage_all(options, 1 if last is None else last.head["sequence"] + 1)
                 self._send(progress)
+            if last is None or not is_stored or self._repositories != before:
+                last = self._publish(last)
         finally:
             shutil.rmtree(self._staging, ignore_errors=True)
-        if last is None or not is_stored or self._repositories != before:
-            last = self._publish(0 if last is None else last.head["sequence"])
-        # What an interrupted round has left is kept while it may still be needed.
-        strays = set() if self._again or self._problems else _strays(set(current))
-        self._delete((objects_of(before).keys() | strays) - objects_of(self._repositories).keys())
+        self._delete(objects_of(before).keys() | set(filter(self._is_stray, listed)))
         for repository_id in before.keys() - self._repositories.keys():
             self._source.forget_deletion(repository_id)
-        return self._result(last.head["id"], last.head["at_s"], last.head["size"])
+        self._damaged &= objects_of(self._repositories).keys()
+        if not self._damaged:
+            sound.touch()
+        return self._result(last)
 
-    def _stage_all(self, options: Options) -> None:
-        present = self._source.repositories()
-        self._source.require()  # An empty list must not be that of a mount point.
-        ids, taken = (
-            {found.id for found in present},
-            {r["folder"] for r in self._repositories.values()},
-        )
+    def _check(self) -> ownership.Standing:
+        """Raise Fault unless this round may change the bucket; it may have run for hours."""
+        self._source.require()
+        found = ownership.standing(self._bucket, self._seal, self._source.path)
+        self._source.require()
+        if not ownership.check_owner(self._bucket, self._seal, self._me, found.newest):
+            self._bucket.write(OWNER, self._seal.owner(self._me))
+            self._findings.append(_written_again(OWNER))
+        return found
+
+    def _is_stored(self, last: Manifest, *, whole: bool) -> bool:
+        """Return whether a manifest is the bucket's current one, and names this writer."""
+        data = self._bucket.read(MANIFEST, limit=None if whole else HEAD_BYTES_MAX)
+        if self._seal.read_head(data) != last.head or (
+            whole and not self._seal.read_manifest(data)
+        ):
+            self._findings.append(_written_again(MANIFEST))
+            return False
+        return (last.head["url"], last.head["writer"]) == (self._bucket.url, self._me["vault"])
+
+    def _compare(self) -> set[str]:
+        """Find the damaged objects, and return the keys of all."""
+        current = {found.key: (found.size, found.etag) for found in self._bucket.objects()}
+        expected = objects_of(self._repositories).items()
+        self._damaged = {
+            key for key, it in expected if current.get(key) != (it["size"], it["etag"])
+        }
+        return set(current)
+
+    def _stage_all(self, options: Options, sequence: int) -> None:
+        present = self._present()
+        # A folder is free once no manifest names it; its successor must not overwrite it.
+        taken = {known["folder"] for known in self._repositories.values()}
         for repository_id, known in list(self._repositories.items()):
-            known["vanished"] = repository_id not in ids
-            if known["vanished"] and (
-                options.forgets_vanished or self._source.was_deleted(repository_id)
-            ):
+            known["vanished"] = repository_id not in present
+            # What differs has backups that the vault has not seen, and so has not deleted.
+            was_deleted = not known["differs"] and self._source.was_deleted(repository_id)
+            if known["vanished"] and (was_deleted or options.forgets_vanished):
                 del self._repositories[repository_id]
-            elif known["vanished"]:
-                self._problems.append(
-                    f"the backups of {known['name']} have vanished from the target, and stay in "
-                    "the bucket: recover them, or give them up with --forget-vanished"
-                )
-        kept = {known["folder"] for known in self._repositories.values()}
         # The control plane's backups come first.
-        for found in sorted(present, key=lambda found: (found.name != "novacron", found.name)):
-            if found.id not in self._repositories and found.name in taken - kept:
-                self._again = True  # Its folder is free once the next manifest stands.
-                continue
+        for found in sorted(present.values(), key=lambda found: (found.name != OWN, found.name)):
+            free = f"{found.name}~{sequence}" if found.name in taken else found.name
             try:
-                self._stage(
-                    found, f"{found.name}~{found.id[:8]}" if found.name in kept else found.name
-                )
+                self._stage(found, self._repositories.get(found.id), free)
+                if options.forgets_vanished and self._repositories[found.id]["differs"]:
+                    self._stage(found, None, free)
             except Fault as fault:
+                self._behind.add(found.name)
                 self._again |= fault.code == "unavailable"
                 if fault.code != "unavailable":
                     self._problems.append(f"{found.name} is not copied: {fault.detail}")
+        if not any(known["name"] == OWN for known in self._repositories.values()):
+            reasons = "; ".join(self._problems[:1]) or "it is in use, or unreadable"
+            raise Fault("unavailable", f"no copy is of use without the repository {OWN}: {reasons}")
 
-    def _stage(self, found: Present, folder: str) -> None:
+    def _present(self) -> dict[str, Present]:
+        """Return the target's repositories by id. A copied directory has the id of its original."""
+        listed = self._source.repositories()
+        self._source.require()  # An empty list must not be that of a mount point.
+        names = {key: known["name"] for key, known in self._repositories.items()}
+        present: dict[str, Present] = {}
+        for found in sorted(listed, key=lambda it: (it.name != names.get(it.id), len(it.name))):
+            if found.id in present or not is_repository_name(found.name):
+                self._problems.append(
+                    f"{found.name} is not copied: this vault has not made it. Move it out of the "
+                    "target"
+                )
+            else:
+                present[found.id] = found
+        return present
+
+    def _stage(self, found: Present, known: Repository | None, folder: str) -> None:
         """Link what the bucket lacks of a repository. Raises Fault, and then stages nothing."""
-        known = self._repositories.get(found.id)
-        folder = folder if known is None else known["folder"]
-        is_damaged = any(key.startswith(f"{folder}/") for key in self._damaged)
-        if known is not None and known["transaction"] == found.transaction and not is_damaged:
+        old: dict[str, File] = {}
+        if known is not None:
+            known["name"], folder, old = found.name, known["folder"], known["files"]
+        damaged = {name for name in old if f"{folder}/{name}" in self._damaged}
+        is_same = known and known["transaction"] == found.transaction and not known["differs"]
+        if is_same and not damaged and not self._source.was_deleted(found.id):
             return
-        old = {} if known is None else known["files"]
         with self._source.committed(found.name) as state:
-            if known is not None and state.transaction < known["transaction"]:
-                raise Fault("target_older", "it is older in the target than in the bucket")
+            # No deletion is under way now, so a mark is that of one that was interrupted.
+            self._source.forget_deletion(found.id)
+            if known is not None and (reason := _difference(known, state)):
+                known["differs"] = reason
+                return
             files = {name: _described(state.path / name, old.get(name)) for name in state.files}
-            due = [n for n in files if not files[n]["sha256"] or f"{folder}/{n}" in self._damaged]
+            due = [name for name in files if not files[name]["sha256"] or name in damaged]
             if sum(file["size"] for file in self._staged.values()) >= ROUND_BYTES:
                 self._pending_bytes += sum(files[name]["size"] for name in due)
-                self._again = True
-                return
+                raise Fault("unavailable", "it waits for the next round")
             for name in due:
                 self._link(found.name, state, name, self._staging / folder / name)
         for name in [name for name in due if name in old]:
             # Committed files never change. Overwriting one would break the last manifest.
-            if sha256_of(self._staging / folder / name) != old[name]["sha256"]:
-                raise Fault("backup_damaged", f"its file {name} has changed since it was uploaded")
+            if known and sha256_of(self._staging / folder / name) != old[name]["sha256"]:
+                reason = f"its file {name} has changed since it was uploaded"
+                if not name.startswith(("data/", "config")):  # The next commit replaces it.
+                    raise Fault("backup_damaged", reason)
+                known["differs"] = reason
+                return
             files[name] = {**old[name], "mtime_ns": files[name]["mtime_ns"]}
-        needed = (name for name in due if name not in old or f"{folder}/{name}" in self._damaged)
+        needed = (name for name in due if name not in old or name in damaged)
         self._staged |= {f"{folder}/{name}": files[name] for name in needed}
         self._repositories[found.id] = Repository(
             name=found.name,
@@ -196,6 +237,7 @@ class Round:
             nonce=state.nonce,
             backups=list(state.backups),
             vanished=False,
+            differs="",
             files=files,
         )
 
@@ -220,7 +262,10 @@ class Round:
         repaired = [key for key in self._staged if key in self._damaged]
         total = sum(file["size"] for file in self._staged.values()) + self._pending_bytes
         progress(0, total)
-        with ThreadPoolExecutor(1) as pool:
+        self._check()
+        with contextlib.ExitStack() as stack:
+            pool = ThreadPoolExecutor(1)
+            stack.callback(pool.shutdown, cancel_futures=True)
             sums = pool.map(sha256_of, [self._staging / key for key in new])
             for keys, force in ((repaired, True), (new, False)):
                 if keys:
@@ -229,63 +274,99 @@ class Round:
                     )
             for key, digest in zip(new, sums, strict=True):
                 self._staged[key]["sha256"] = digest
-        folders = sorted({key.partition("/")[0] for key in self._staged})
-        arrived = {
-            found.key: found for name in folders for found in self._bucket.objects(f"{name}/")
-        }
-        for key, file in self._staged.items():
-            if key not in arrived or arrived[key].size != file["size"]:
-                raise Fault("unavailable", f"{key} has not arrived in {self._bucket.url}")
-            file["etag"] = arrived[key].etag
+        versions: dict[str, list[Stored]] = {key: [] for key in self._staged}
+        for folder in sorted({key.partition("/")[0] for key in self._staged}):
+            for found in self._bucket.versions(f"{folder}/"):
+                versions.get(found.key, []).append(found)
         self._damaged -= set(repaired)
+        for key, file in self._staged.items():
+            file["etag"] = self._etag_of(key, versions[key])
+            if not file["etag"]:
+                self._damaged.add(key)
+                self._again = True
         if repaired:
             self._findings.append(
                 f"{len(repaired)} objects were deleted or replaced in the bucket, such as "
                 f"{repaired[0]}, and were uploaded again"
             )
 
-    def _publish(self, sequence: int) -> Manifest:
-        """Write the manifest. Hours may have passed, so everything is checked again."""
-        self._source.require()
-        ownership.settle_intent(self._bucket, self._seal, self._source.path)
-        self._findings += ownership.check_owner(self._bucket, self._seal, self._me)
+    def _etag_of(self, key: str, versions: list[Stored]) -> str:
+        """Return the ETag of the object that a file became, or "" if another has replaced it.
+
+        No server promises what an ETag is computed from, so an object in doubt is read back.
+        """
+        file = self._staged[key]
+        fitting = [found for found in versions if found.size == file["size"]]
+        if not fitting:
+            raise Fault("unavailable", f"{key} has not arrived in {self._bucket.url}")
+        if not fitting[0].is_current:
+            return ""
+        if len({found.etag for found in fitting}) > 1:
+            self._bucket.save(fitting[0], self._staging / ".read-back")
+            if sha256_of(self._staging / ".read-back") != file["sha256"]:
+                return ""
+        return fitting[0].etag
+
+    def _publish(self, last: Manifest | None) -> Manifest:
+        newest, name = self._check().newest, secrets.token_hex(16)
         head = {
-            "id": secrets.token_hex(16),
-            "sequence": sequence + 1,
+            "id": name,
+            "copy": name if last is None else last.head["copy"],
+            "sequence": 1 if last is None else last.head["sequence"] + 1,
+            "after_s": 0 if newest is None else newest.stored.at_s,
             "url": self._bucket.url,
             "at_s": self._now_s(),
             "writer": self._me["vault"],
         }
-        data, path = self._seal.manifest(head, self._repositories), self._source.path
-        ownership.write_durably(path / NEXT, data)
-        self._bucket.write(MANIFEST, data)
-        (path / NEXT).replace(path / MANIFEST)
+        data = self._seal.manifest(head, self._repositories)
         written = self._seal.read_manifest(data)
-        assert written is not None, "it was sealed just now"
+        assert written is not None, "only valid names are staged"
+        ownership.write_durably(self._source.path / NEXT, data)
+        self._send_manifest(newest)
         return written
 
-    def _delete(self, keys: set[str]) -> None:
-        if keys:
+    def _send_manifest(self, newest: ownership.Point | None) -> None:
+        """Make the next manifest the last one: in the bucket, and then in the target."""
+        path = self._source.path
+        data = (path / NEXT).read_bytes()
+        self._source.require()  # The target must have it, and not its mount point.
+        if newest is None or newest.head != self._seal.read_head(data):
+            self._bucket.write(MANIFEST, data)
+        (path / NEXT).replace(path / MANIFEST)
+        ownership.sync(path)
+
+    def _is_stray(self, key: str) -> bool:
+        """What an interrupted round has left stays while it may still be needed."""
+        folder, _, name = key.partition("/")
+        return is_repository_file(name) and folder.partition("~")[0] not in self._behind
+
+    def _delete(self, candidates: set[str]) -> None:
+        if keys := candidates - objects_of(self._repositories).keys():
             self._sleep(SETTLE_S)
-            self._source.require()
-            ownership.standing(self._bucket, self._seal, self._source.path)
+            self._check()
             self._bucket.delete(sorted(keys))
 
-    def _result(self, manifest: str, at_s: float, size: int) -> Result:
-        lost = self._damaged & objects_of(self._repositories).keys()
-        broken = {key.partition("/")[0] for key in lost}
-        self._problems += [
-            f"objects of {name} are missing or replaced in the bucket" for name in sorted(broken)
-        ]
+    def _result(self, last: Manifest) -> Result:
+        broken = {key.partition("/")[0] for key in self._damaged}
         backups: dict[str, list[str]] = {}
         for known in self._repositories.values():
-            if known["folder"] not in broken:
-                backups.setdefault(known["name"], []).extend(known["backups"])
+            name = known["name"]
+            if known["folder"] in broken:
+                self._problems.append(f"objects of {name} are missing or replaced in the bucket")
+            else:
+                backups.setdefault(name, []).extend(known["backups"])
+            if known["vanished"] or known["differs"]:
+                how = "have vanished from" if known["vanished"] else "differ in"
+                why = "" if known["vanished"] else f" ({known['differs']})"
+                self._problems.append(
+                    f"the backups of {name} {how} the target{why}, and stay in the bucket: "
+                    "recover them, or give them up with --forget-vanished"
+                )
         return Result(
-            manifest=manifest,
-            at_s=at_s,
-            size=size,
-            backups=backups,
+            manifest=last.head["id"],
+            at_s=last.head["at_s"],
+            size=last.head["size"],
+            backups=backups if OWN in backups else {},
             sent_bytes=sum(file["size"] for file in self._staged.values()),
             pending_bytes=self._pending_bytes,
             again=self._again,
@@ -294,14 +375,26 @@ class Round:
         )
 
 
+def _difference(known: Repository, state: Committed) -> str:
+    """Return why a repository's state cannot have come from the one in the bucket, if so."""
+    if state.transaction < known["transaction"]:
+        return "it is older than its copy"
+    # A compaction can remove the files that showed the difference, but returns no backup.
+    if known["differs"] and not set(known["backups"]) <= set(state.backups):
+        return known["differs"]
+    for name in set(state.files) - known["files"].keys():
+        if name.startswith("data/") and int(name.rpartition("/")[2]) <= known["transaction"]:
+            return "it has gone on from an older state than its copy"
+    return ""
+
+
+def _written_again(key: str) -> str:
+    return f"{key} was deleted or replaced in the bucket, and was written again"
+
+
 def _described(path: Path, old: File | None) -> File:
     """Return a file's entry; without a hash unless it is the file that was uploaded."""
     found = path.stat()
     if old is not None and (old["size"], old["mtime_ns"]) == (found.st_size, found.st_mtime_ns):
         return old.copy()
     return File(size=found.st_size, sha256="", mtime_ns=found.st_mtime_ns, etag="")
-
-
-def _strays(keys: set[str]) -> set[str]:
-    """Return the keys that look like files of a repository; others are not this vault's."""
-    return {key for key in keys - {MANIFEST, OWNER} if is_repository_file(key.partition("/")[2])}

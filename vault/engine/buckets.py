@@ -140,8 +140,7 @@ def _fetch(order: FetchOrder, bucket: S3Bucket, seal: Seal, send: Send) -> Mappi
             "chosen": _point(stored, manifest.head) | {"size_bytes": size},
             "free_bytes": free,
         }
-    is_target = (to / TARGET / "config").exists() and not (to / download.PARTIAL).exists()
-    if order["is_repeated"] and is_target:
+    if order["is_repeated"] and (to / TARGET / "config").exists():
         return {}
 
     def progress(done: int, total: int) -> None:

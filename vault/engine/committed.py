@@ -62,10 +62,10 @@ class DirectorySource:
         return without_compaction(self._place, name)
 
     def was_deleted(self, repository_id: str) -> bool:
-        return deletion_mark(repository_id).exists()
+        return deletion_mark(self.path, repository_id).exists()
 
     def forget_deletion(self, repository_id: str) -> None:
-        deletion_mark(repository_id).unlink(missing_ok=True)
+        deletion_mark(self.path, repository_id).unlink(missing_ok=True)
 
 
 def _last_index(path: Path) -> int | None:

@@ -113,9 +113,12 @@ def _copy_mark(url: str) -> Path:
     return settings.home / "copied" / _file_name(url)
 
 
-def deletion_mark(repository_id: str) -> Path:
-    """Return the file that tells a target's copy that this vault has deleted a repository."""
-    return settings.home / "deleted" / repository_id
+def deletion_mark(target: Path, repository_id: str) -> Path:
+    """Return the file that tells a target's copy that this vault has deleted a repository.
+
+    A recovered target has the ids of its original, which may be at the same vault.
+    """
+    return settings.home / "deleted" / _file_name(str(target / repository_id))
 
 
 @contextlib.contextmanager
@@ -319,7 +322,7 @@ def _destroy(url: str, repository: Any) -> bool:
     aside = path.with_name(f"{DELETED_PREFIX}{path.name}")
     shutil.rmtree(aside, ignore_errors=True)
     if _copy_mark(url).exists() or any((path.parent / it).exists() for it in (MANIFEST, NEXT)):
-        mark = deletion_mark(repository.id.hex())
+        mark = deletion_mark(path.parent, repository.id.hex())
         mark.parent.mkdir(exist_ok=True)
         write_durably(mark, b"")
     repository.close()
