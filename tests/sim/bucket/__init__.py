@@ -1,0 +1,1 @@
+"""Simulates a target's copy in a bucket, without a cluster."""
