@@ -67,7 +67,7 @@ def prepare(page: str, reader: Reader) -> list[str]:
     match page:
         case "apply":
             write("infra/vm.yaml", text("docs/apply.md").split("```yaml\n")[1].split("```")[0])
-        case "clouds" | "cloud-credentials":
+        case "clouds" | "cloud-credentials" | "off-site":
             write("accessKeys.csv", clouds.KEY)
         case "containers":
             write("pw", registry.PASSWORD)
