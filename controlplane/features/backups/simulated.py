@@ -126,6 +126,8 @@ class SimulatedVault:
         self.is_away = False
         self.problem = ""
         self.transfer_s = 2.0
+        # The part of what a backup reads that remains after compression.
+        self.kept_part = 1.0
         # Earlier work on a VM's backups keeps a new one waiting for so long.
         self.queue_s = 0.0
         self.targets: dict[str, str] = {}
@@ -330,7 +332,7 @@ class SimulatedVault:
             disks=tuple(disks),
             size_gib=sum(request.sizes_bytes.values()) // GIB,
             read_bytes=read,
-            kept_bytes=read,
+            kept_bytes=int(read * self.kept_part),
             took_s=self.transfer_s,
             plan=request.plan,
         )

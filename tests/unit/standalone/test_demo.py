@@ -213,6 +213,9 @@ def check_health(demo: Demo) -> None:
     assert group["versions"][0]["proven"]
     backups = get(demo, "backup-summary")
     assert backups["backed_up"] == backups["planned"] > 20
+    unusual, held, *_ = get(demo, "backups?vm=files")["items"]
+    assert (unusual["judgement"]["verdict"], held["held_by"]) == ("unusual", unusual["id"])
+    assert held["off_site"]
 
 
 def check_history(demo: Demo) -> None:

@@ -81,11 +81,41 @@ function Row({ backup, withVm }) {
     withVm && h("th", { scope: "row" }, vm),
     withVm && tenant.value === "*" && h("td", null, tenantOf(backup)),
     h(withVm ? "td" : "th", withVm ? null : { scope: "row" }, made),
-    h("td", null, backup.target_name),
+    h(
+      "td",
+      null,
+      backup.target_name,
+      " ",
+      backup.off_site && h(Badge, { look: "good" }, "Off-site"),
+    ),
     h("td", { title: backup.disks.join(", ") }, gib(backup.size_gib)),
-    h("td", { title: backup.why_full }, bytes(backup.kept_bytes)),
+    h("td", { title: backup.why_full }, bytes(backup.kept_bytes), " ", h(Judged, { backup })),
     h("td", null, h(Checked, { backup })),
     h("td", { class: "row-actions" }, h(Actions, { backup })),
+  );
+}
+
+/** How a backup compares with its VM's earlier ones. @param {{backup: BackupView}} props */
+function Judged({ backup }) {
+  const { judgement, held_until: until } = backup;
+  if (judgement?.verdict === "unusual") {
+    const title = figures(backup);
+    if (judgement.accepted) return h(Badge, { look: "idle", title }, "Accepted");
+    return h(Badge, { look: "warn", icon: "alert", title }, "Unusual");
+  }
+  if (until) {
+    const title = `A later backup is unusual, so this one is kept until ${fullTime(until)}`;
+    return h(Badge, { look: "idle", icon: "lock", title }, "Held");
+  }
+  if (judgement?.verdict !== "not_judged") return null;
+  return h("small", { class: "quiet", title: judgement.reason }, "not judged");
+}
+
+/** @param {BackupView} backup */
+function figures({ read_bytes: read, kept_bytes: kept, judgement }) {
+  return (
+    `It read ${bytes(read)} and added ${bytes(kept)}. This VM's backups typically read ` +
+    `${bytes(judgement?.usual_read_bytes ?? 0)} and add ${bytes(judgement?.usual_kept_bytes ?? 0)}.`
   );
 }
 
@@ -130,6 +160,17 @@ function Actions({ backup }) {
       run: () => send("DELETE", path, undefined, { key }),
     });
   };
+  const accept = () => {
+    const key = newKey();
+    ask({
+      title: `Accept the unusual backup of ${name}?`,
+      text:
+        `${figures(backup)} Ransomware causes this, so check the guest's files first. Accepting ` +
+        "ends the alert, and retention may then delete the last backup before it.",
+      verb: "Accept",
+      run: () => send("POST", `${path}/actions/accept`, undefined, { key }),
+    });
+  };
   const exportDisks = async () => {
     const { ExportDialog } = await loaded(() => import("../../actions/export.js"));
     const owner = tenant.value === "*" ? ` --tenant ${tenantOf(backup)}` : "";
@@ -137,7 +178,7 @@ function Actions({ backup }) {
     const title = `Export the backup of ${name}`;
     openDialog((close) => h(ExportDialog, { title, path, command, tenant: backup.tenant, close }));
   };
-  const { verification } = backup;
+  const { verification, judgement } = backup;
   /** @type {import("../../parts/overlay.js").Item[]} */
   const items = [
     ...(verification?.screenshot
@@ -156,6 +197,9 @@ function Actions({ backup }) {
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];
   return [
+    judgement?.verdict === "unusual" &&
+      !judgement.accepted &&
+      h(Button, { key: "accept", not, label: `Accept ${name}`, onClick: accept }, "Accept…"),
     !backup.many_moments &&
       h(
         Button,

@@ -1,7 +1,7 @@
 /** Backup targets: the places where vaults keep backups. */
 
 import { h, useEffect } from "../../../vendor/ui.js";
-import { newKey, segment, send } from "../../core/api.js";
+import { loaded, newKey, segment, send } from "../../core/api.js";
 import { bytes } from "../../core/format.js";
 import { forbidden } from "../../core/session.js";
 import { table } from "../../core/store.js";
@@ -10,7 +10,7 @@ import { Button } from "../../parts/button.js";
 import { choices, openForm } from "../../parts/form.js";
 import { listing } from "../../parts/listing.js";
 import { ask } from "../../parts/overlay.js";
-import { Band, Card, Empty } from "../../parts/page.js";
+import { Ago, Band, Card, DialogCommand, Empty } from "../../parts/page.js";
 import { showSecret } from "../../parts/secret.js";
 import { answerOf } from "./answer.js";
 
@@ -38,7 +38,7 @@ export function Targets() {
     listing({
       answer: answerOf(table("backup-target")),
       label: "Backup targets",
-      head: ["Target", "Location", "Free", "State", ""],
+      head: ["Target", "Location", "Free", "State", "Off-site", ""],
       empty: h(
         Empty,
         null,
@@ -51,9 +51,19 @@ export function Targets() {
         target.problem
           ? h(Badge, { look: "bad", icon: "cross", title: target.problem }, target.problem)
           : h(Badge, { look: "good", icon: "check" }, "Ready"),
+        copyState(target),
         h(
           "span",
           { class: "buttons" },
+          h(
+            Button,
+            {
+              not: target.copy ? "" : forbidden("backup-targets:write"),
+              label: `Off-site copy of ${target.name}`,
+              onClick: async () => (await loaded(() => import("./off_site.js"))).openCopy(target),
+            },
+            "Off-site copy…",
+          ),
           h(
             Button,
             {
@@ -67,6 +77,21 @@ export function Targets() {
       ],
     }),
   );
+}
+
+/** @param {BackupTargetView} target */
+function copyState({ copy }) {
+  if (!copy) return h("span", { class: "quiet" }, "no copy");
+  const [problem] = copy.problems;
+  if (problem) return h(Badge, { look: "bad", icon: "cross", title: problem }, "Problem");
+  const warning = copy.findings.length
+    ? "Repaired"
+    : copy.protection.some(({ verdict }) => verdict === "failed") && "Unprotected";
+  return [
+    warning && [h(Badge, { look: "warn", icon: "alert" }, warning), " "],
+    copy.manifest_at ? h(Ago, { at: copy.manifest_at }) : "first upload",
+    copy.pending_bytes ? `, ${bytes(copy.pending_bytes)} pending` : "",
+  ];
 }
 
 /** @type {import("../../parts/form.js").FormField[]} */
@@ -123,6 +148,12 @@ function adopt() {
     fields: [
       ...PLACE,
       { name: "passphrase", label: "Passphrase", type: "password", required: true },
+    ],
+    note: () => [
+      h("p", null, "To recover an off-site copy from its bucket, run:"),
+      h(DialogCommand, {
+        text: "novacron backup target adopt NAME s3://BUCKET/PREFIX --to DIR --key-file FILE",
+      }),
     ],
     send: (values, key) => {
       const order = { ...placeOf(values), passphrase: values.passphrase };
