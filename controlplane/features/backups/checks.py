@@ -11,7 +11,7 @@ from controlplane.services.issue import NAME, NAMES_MAX, Issue, counted, minute
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state.cluster_state import ClusterState
 from shared.model import Node
-from shared.parts.cluster.buckets import Verdict
+from shared.parts.cluster.buckets import CheckResult
 from shared.parts.schedules import known_zone
 from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.text.addresses import host_and_port
@@ -178,17 +178,17 @@ def _copy(target: BackupTarget, now: datetime) -> Iterator[Issue]:
             verdict=FindingVerdict.FAILED if fails else FindingVerdict.WARNING,
         )
 
-    def checks(verdict: Verdict) -> list[str]:
+    def checks(verdict: CheckResult) -> list[str]:
         return [it.detail or it.check for it in copy.protection if it.verdict is verdict]
 
     runbook = "see docs/runbooks/backup-copy-overdue.md"
     settings = "compare the bucket's settings and policy with docs/off-site.md"
     if problems := list(copy.problems):
         yield issue(FindingCode.BACKUP_COPY_FAILING, "its copy fails", problems, runbook, True)
-    if failed := checks(Verdict.FAILED):
+    if failed := checks(CheckResult.FAILED):
         code, fails = FindingCode.BACKUP_COPY_UNPROTECTED, not copy.allow_unprotected
         yield issue(code, "its bucket is not protected", failed, settings, fails)
-    if unknown := checks(Verdict.UNKNOWN):
+    if unknown := checks(CheckResult.UNKNOWN):
         code = FindingCode.BACKUP_COPY_PROTECTION_UNKNOWN
         yield issue(code, "its bucket's protection is unknown", unknown, settings, False)
     recent = [

@@ -23,7 +23,7 @@ from shared.messages.buckets import (
     StopCopy,
 )
 from shared.messages.vault import Accepted, AdoptTarget, Stage, VaultAnswer, VaultJobState
-from shared.parts.cluster.buckets import CopyState, Protection, Verdict
+from shared.parts.cluster.buckets import CheckResult, CopyState, Protection
 from shared.text.units import GIB
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ class SimulatedBuckets:
     def __init__(self, vault: SimulatedVault) -> None:
         self._vault = vault
         self.problem = ""
-        self.protection = tuple(Protection(check=it, verdict=Verdict.PASSED) for it in CHECKS)
+        self.protection = tuple(Protection(check=it, verdict=CheckResult.PASSED) for it in CHECKS)
         self.manifests: dict[str, list[Manifest]] = {}
         self.copies: dict[str, CopyState] = {}
         self.writers: dict[str, str] = {}
@@ -97,7 +97,7 @@ class SimulatedBuckets:
         return self.copies[target]
 
     def _set(self, request: SetCopy) -> CopyChecked:
-        failed = [it.check for it in self.protection if it.verdict is Verdict.FAILED]
+        failed = [it.check for it in self.protection if it.verdict is CheckResult.FAILED]
         if failed and not request.allow_unprotected:
             raise StateConflict(f"the bucket fails {', '.join(failed)}: use --allow-unprotected")
         if not request.dry_run:

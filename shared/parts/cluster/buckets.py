@@ -17,7 +17,7 @@ class BucketPlace(Struct, frozen=True, kw_only=True, gc=False):
     region: str = ""
 
 
-class Verdict(OpenEnum):
+class CheckResult(OpenEnum):
     PASSED = "passed"
     FAILED = "failed"
     UNKNOWN = "unknown"
@@ -27,7 +27,7 @@ class Protection(Struct, frozen=True, kw_only=True, gc=False):
     """One ``check`` against a stolen key: ``versioning``, ``version_deletion`` or ``lifecycle``."""
 
     check: str
-    verdict: Verdict
+    verdict: CheckResult
     detail: str = ""
 
 

@@ -1618,6 +1618,8 @@ export interface Check {
 /** The checks of a test case, in their order. */
 export type CheckKind = "backup" | "console" | "delete" | "merge" | "migrate" | "move-back" | "move-disk" | "restore" | "snapshot" | "start" | "unknown";
 
+export type CheckResult = "failed" | "passed" | "unknown";
+
 /** SKIPPED: the check was not made, which proves nothing. */
 export type CheckState = "failed" | "passed" | "pending" | "skipped" | "unknown";
 
@@ -3963,7 +3965,7 @@ export interface JoinTokenView {
  * is `accepted`.
  */
 export interface Judgement {
-  verdict: shared.records.backups.Verdict;
+  verdict: Verdict;
   reason: string;
   usual_read_bytes: number;
   usual_kept_bytes: number;
@@ -6615,7 +6617,7 @@ export interface ProgressFrameView {
 /** One `check` against a stolen key: `versioning`, `version_deletion` or `lifecycle`. */
 export interface Protection {
   check: string;
-  verdict: shared.parts.cluster.buckets.Verdict;
+  verdict: CheckResult;
   detail: string;
 }
 
@@ -8807,6 +8809,8 @@ export interface VaultView {
   problem: string | null;
 }
 
+export type Verdict = "not_judged" | "unknown" | "unusual" | "usual";
+
 /**
  * `booted`: a test VM from the backup started and responded; some guests cannot respond.
  * `problem` is why the backup is not good, empty if it is. `damaged`: the vault has found wrong
@@ -9480,7 +9484,3 @@ export interface WebhookView {
 export type Weekday = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "unknown" | "wednesday";
 
 export type WeekdayInput = "friday" | "monday" | "saturday" | "sunday" | "thursday" | "tuesday" | "wednesday";
-
-export type shared.parts.cluster.buckets.Verdict = "failed" | "passed" | "unknown";
-
-export type shared.records.backups.Verdict = "not_judged" | "unknown" | "unusual" | "usual";
