@@ -11,8 +11,9 @@ from playwright.sync_api import expect
 from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from controlplane.features.backups.simulated import SimulatedVaults
 from shared.model import Vm
-from shared.records.backups import BackupPlan, BackupSeries, Verification
+from shared.records.backups import BackupPlan, BackupSeries, Judgement, Verdict, Verification
 from shared.records.identity import Role
+from shared.text.units import MIB
 from tests.console.conftest import Open
 from tests.console.served_world import ServedWorld
 from tests.worlds.core.archived import TARGET, VAULT
@@ -163,3 +164,43 @@ def test_vms_of_a_new_plan_have_no_backup_yet(cell: ServedWorld, open_page: Open
     waiting = page.get_by_text("VMs have no backup yet in nightly: ")
     expect(waiting).to_contain_text(". The first backup is due")
     expect(page.get_by_text("all backups are up to date")).to_have_count(0)
+
+
+def test_target_is_copied_off_site_and_unusual_backup_is_accepted(
+    cell: ServedWorld, open_page: Open
+) -> None:
+    cell.call(make_backup_unusual, cell)
+    page = open_page(cell, "/backups")
+    copy = page.get_by_role("button", name="Off-site copy of nightly")
+    copy.click()
+    page.get_by_label("Bucket", exact=True).fill("s3://acme/nightly")
+    page.get_by_label("Access key ID").fill("id")
+    page.get_by_label("Secret access key").fill("secret")
+    page.get_by_role("button", name="Check bucket").click()
+    expect(page.get_by_role("dialog", name="Start copying")).to_contain_text("passed versioning")
+    page.get_by_role("button", name="Start copying", exact=True).click()
+    expect(page.get_by_role("dialog")).to_have_count(0)
+    target = page.get_by_role("row").filter(has=copy)
+    expect(target).not_to_contain_text("no copy")
+
+    unusual = page.get_by_role("row").filter(has_text="Unusual")
+    expect(unusual).to_contain_text("nightly Off-site")
+    unusual.get_by_role("button", name="Accept web-1").click()
+    expect(page.get_by_role("dialog")).to_contain_text("typically read 2 MiB and add 1 MiB")
+    page.get_by_role("button", name="Accept", exact=True).click()
+    expect(page.get_by_text("Accepted", exact=True)).to_be_visible()
+
+    copy.click()
+    expect(page.get_by_role("dialog")).to_contain_text("s3://acme/nightly")
+    page.get_by_role("button", name="Stop copying…").click()
+    page.get_by_role("button", name="Stop copying", exact=True).click()
+    expect(target).to_contain_text("no copy")
+
+
+def make_backup_unusual(cell: ServedWorld) -> None:
+    state = cell.world.state
+    series = state.find(BackupSeries, f"{state.id_by_name(Vm, 'web-1', 'default')}.{TARGET.id}")
+    assert series is not None
+    found = Judgement(verdict=Verdict.UNUSUAL, usual_read_bytes=2 * MIB, usual_kept_bytes=MIB)
+    backup = replace(series.backups[-1], judgement=found, off_site=True)
+    state.put(replace(series, backups=(backup,)), state.revision)
