@@ -7,6 +7,7 @@ import hashlib
 import hmac
 import http.client
 import re
+import secrets
 import ssl
 import time
 from collections.abc import Generator, Mapping
@@ -22,6 +23,8 @@ from vault.engine.faults import Fault
 TIMEOUT_S = 20.0
 PAUSES_S = (0.5, 2.0)
 ANSWER_BYTES_MAX = 16 * 1024**2
+# A stolen key can write names that XML cannot hold, and radosgw has them in its markers.
+_NO_XML = re.compile(r"&#x([01]?[0-9a-fA-F]);|[\x00-\x08\x0b\x0c\x0e-\x1f\ufffe\uffff]")
 _KEY = "wrong_key", "{host} does not know the access key: check the key file and --endpoint"
 _REGION = "wrong_region", "{url} is not in region {region}: correct --region, or --endpoint"
 _DENIED = "access_denied", "the key lacks a right to {url}: give it the policy of docs/off-site.md"
@@ -73,12 +76,19 @@ class Client:
         """Return an XML answer about the bucket, without namespaces. Raises Fault."""
         restored = {"x-amz-optional-object-attributes": "RestoreStatus"}
         data = self.send("GET", None, query, headers=restored if "prefix" in query else None)
+        mark = secrets.token_hex(8)
+        text = _NO_XML.sub(
+            lambda it: f"{mark}{int(it[1], 16) if it[1] else ord(it[0]):04x}",
+            data.decode(errors="replace"),
+        )
         try:
-            found = ET.fromstring(b"" if b"<!DOCTYPE" in data else data)
-        except (ET.ParseError, LookupError, ValueError):
+            found = ET.fromstring("" if "<!DOCTYPE" in text else text)
+        except ET.ParseError:
             raise self.unreadable() from None
         for element in found.iter():
             element.tag = element.tag.rpartition("}")[2]
+            first, *marked = (element.text or "").split(mark)
+            element.text = first + "".join(chr(int(it[:4], 16)) + it[4:] for it in marked)
         if not found.tag.startswith(root):
             raise self.unreadable()
         return found

@@ -60,7 +60,7 @@ class Bucket(Protocol):
     def download(self, root: Path, keys: Sequence[str], at_s: float, progress: Progress) -> None:
         """Download objects as they were at a time, each to a file that may be replaced.
 
-        One that did not exist then is left out.
+        One that did not exist then, or whose folder cannot be listed, is left out.
         """
         ...
 

@@ -15,6 +15,7 @@ from collections.abc import Callable, Mapping, Sequence
 from vault.bucket.port import Progress
 from vault.engine.faults import Fault
 
+MULTIPART_BYTES = 64 * 1024**2
 _PR_SET_PDEATHSIG = 1
 _SETTINGS = {
     "CONFIG": os.devnull,
@@ -34,7 +35,7 @@ _SETTINGS = {
     # 4 files with 2 parts each. rclone enlarges the parts of a file that would have over 10,000.
     "TRANSFERS": "4",
     "BUFFER_SIZE": "2M",
-    "S3_UPLOAD_CUTOFF": "64M",
+    "S3_UPLOAD_CUTOFF": f"{MULTIPART_BYTES}B",
     "S3_CHUNK_SIZE": "8M",
     "S3_UPLOAD_CONCURRENCY": "2",
     "S3_NO_CHECK_BUCKET": "true",

@@ -2,15 +2,18 @@
 
 from __future__ import annotations
 
+import hashlib
 import json
+import re
 import time
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
+from tests.lab.commands import run
 from tests.lab.radosgw import OWNER_KEY, TLS_ENDPOINT, VAULT_KEY, Gateway, Key, documented, xml_of
-from vault.bucket import client
+from vault.bucket import client, rclone, s3
 from vault.bucket.protection import check
 from vault.bucket.s3 import S3Bucket
 from vault.engine.faults import Fault
@@ -122,3 +125,47 @@ def test_a_certificate_must_be_trusted(
     bucket = S3Bucket(url, TLS_ENDPOINT, "", *VAULT_KEY)
     upload(bucket, tmp_path)
     assert bucket.read("file") == b"data"
+
+
+def test_a_planted_object_without_a_checksum_is_replaced(gateway: Gateway, tmp_path: Path) -> None:
+    bucket = gateway.bucket(gateway.create_bucket())
+    begun = bucket.client.send("POST", "file", {"uploads": ""}).decode()
+    query = {"uploadId": re.findall("<UploadId>(.*)</UploadId>", begun)[0]}
+    bucket.client.send("PUT", "file", {"partNumber": "1", **query}, b"evil")
+    part = {"PartNumber": 1, "ETag": hashlib.md5(b"evil", usedforsecurity=False).hexdigest()}
+    bucket.client.send(
+        "POST", "file", query, xml_of("CompleteMultipartUpload", {"Part": part}).encode()
+    )
+    assert bucket.read("file") == b"evil"
+
+    upload(bucket, tmp_path)
+
+    assert bucket.read("file") == b"data"
+
+
+def test_planted_names_stop_no_listing_and_no_transfer(
+    gateway: Gateway, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    bucket = gateway.bucket(gateway.create_bucket())
+    for key in ("a\x01b", "a\nb", "a\x02", "a\uffff", "file/below"):
+        bucket.write(key, b"1")
+    monkeypatch.setattr(s3, "PAGE", 1)
+    monkeypatch.setitem(rclone._SETTINGS, "S3_LIST_CHUNK", "1")
+
+    upload(bucket, tmp_path)
+    bucket.download(tmp_path / "to", ["file"], time.time() + 1, lambda *_: None)
+    bucket.save(next(bucket.versions("file")), tmp_path / "saved")
+
+    assert (len(list(bucket.objects())), bucket.stored_bytes()) == (6, 9)
+    assert (tmp_path / "saved").read_bytes() == b"data"
+
+
+def test_a_download_names_a_full_disk(gateway: Gateway, tmp_path: Path) -> None:
+    bucket = gateway.bucket(gateway.create_bucket())
+    bucket.write("file", bytes(2 << 20))
+    run("mount", "-t", "tmpfs", "-o", "size=1M", "tmpfs", tmp_path)
+    try:
+        with pytest.raises(Fault, match="is full"):
+            bucket.download(tmp_path, ["file"], time.time() + 1, lambda *_: None)
+    finally:
+        run("umount", tmp_path)

@@ -88,8 +88,9 @@ def test_a_segment_travels_in_parts_under_the_units_filter(
     gateway: Gateway, tmp_path: Path, mib: int
 ) -> None:
     unit = (ROOT / "systemd/novacron-vault.service").read_text()
-    allowed, denied = re.findall(r"^SystemCallFilter=~?(.*)", unit, re.MULTILINE)
-    calls = system_calls(allowed) - system_calls(denied)
+    calls: set[str] = set()
+    for is_denied, names in re.findall(r"^SystemCallFilter=(~?)(.*)", unit, re.MULTILINE):
+        calls = calls - system_calls(names) if is_denied else calls | system_calls(names)
     with (tmp_path / "file").open("wb") as file:
         file.writelines(time.time_ns().to_bytes(8) * (1 << 17) for _ in range(mib))
     url = gateway.create_bucket()
