@@ -198,3 +198,4 @@ class BucketRecoveryPlan(Struct, frozen=True):
     points: tuple[RecoveryPoint, ...] = ()
     chosen: RecoveryPoint = RecoveryPoint()
     free_bytes: int = 0
+    notes: tuple[str, ...] = ()

@@ -161,6 +161,8 @@ def recover_target(
         f"would download {out.size(plan.chosen.size_bytes)} of {_as_option(plan.chosen.at)} to "
         f"{body['to']}, which has {out.size(plan.free_bytes)} free"
     )
+    for note in plan.notes:
+        output.line(out.printable(note))
 
 
 def time_of(_: click.Context, __: click.Parameter, text: str | None) -> str | None:

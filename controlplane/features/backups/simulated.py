@@ -16,7 +16,7 @@ import msgspec
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.features.backups.simulated_buckets import SimulatedBuckets
+from controlplane.features.backups.simulated_buckets import Archive, SimulatedBuckets
 from controlplane.features.backups.simulated_sources import Question, SimulatedSources
 from controlplane.ports.vaults import CALL_LIMIT_S
 from shared.derived.problems import problem, problem_of
@@ -86,12 +86,6 @@ class SimulatedLink:
     def close(self) -> None:
         if self.ended_s is None:
             self.ended_s = asyncio.get_running_loop().time()
-
-
-class Archive(Struct):
-    backup: Backup
-    record: bytes
-    disks: dict[str, dict[int, int]]
 
 
 class _Job:
@@ -239,6 +233,9 @@ class SimulatedVault:
                 return self._read_file(request)
         return Accepted()
 
+    def passphrase_of(self, url: str) -> str:
+        return self.passphrases.get(url, f"passphrase of {url}")
+
     def _status(self) -> VaultStatus:
         targets = tuple(
             TargetState(
@@ -255,7 +252,7 @@ class SimulatedVault:
         )
 
     def _take_target(self, request: MakeTarget | AdoptTarget) -> VaultAnswer:
-        passphrase = self.passphrases.setdefault(request.url, f"passphrase of {request.url}")
+        passphrase = self.passphrase_of(request.url)
         earlier = next((target for target, url in self.urls.items() if url == request.url), None)
         if isinstance(request, MakeTarget):
             if earlier not in (None, request.target):

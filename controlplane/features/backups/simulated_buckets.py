@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from typing import TYPE_CHECKING
+from typing import Protocol
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -22,14 +22,40 @@ from shared.messages.buckets import (
     SetCopy,
     StopCopy,
 )
-from shared.messages.vault import Accepted, AdoptTarget, Stage, VaultAnswer, VaultJobState
+from shared.messages.vault import (
+    Accepted,
+    AdoptTarget,
+    Stage,
+    VaultAnswer,
+    VaultJobState,
+    VaultRequest,
+)
 from shared.parts.cluster.buckets import CheckResult, CopyState, Protection
+from shared.records.backups import Backup
+from shared.runtime.clock import Clock
 from shared.text.units import GIB
 
-if TYPE_CHECKING:
-    from controlplane.features.backups.simulated import Archive, SimulatedVault
-
 CHECKS = ("versioning", "version_deletion", "lifecycle")
+
+
+class Archive(Struct):
+    backup: Backup
+    record: bytes
+    disks: dict[str, dict[int, int]]
+
+
+class _Vault(Protocol):
+    clock: Clock
+    problem: str
+    transfer_s: float
+    targets: dict[str, str]
+    urls: dict[str, str]
+    passphrases: dict[str, str]
+    archives: dict[tuple[str, str], dict[str, Archive]]
+
+    def passphrase_of(self, url: str) -> str: ...
+
+    def answer(self, request: VaultRequest) -> VaultAnswer: ...
 
 
 class Manifest(Struct):
@@ -46,7 +72,7 @@ class SimulatedBuckets:
     ``problem`` is why uploads fail, and ``protection`` is that of every bucket.
     """
 
-    def __init__(self, vault: SimulatedVault) -> None:
+    def __init__(self, vault: _Vault) -> None:
         self._vault = vault
         self.problem = ""
         self.protection = tuple(Protection(check=it, verdict=CheckResult.PASSED) for it in CHECKS)
@@ -82,7 +108,7 @@ class SimulatedBuckets:
             if not manifests or local != self._newest(url):
                 count, writer = sum(map(len, local.values())), self.writers[target]
                 point = RecoveryPoint(at=now, vault=writer, size_bytes=_size(local), backups=count)
-                manifests.append(Manifest(point, vault.passphrases[vault.targets[target]], local))
+                manifests.append(Manifest(point, vault.passphrase_of(vault.targets[target]), local))
             if copy.compared_at is None or (now - copy.compared_at).days:
                 stored = _size(*(manifest.archives for manifest in manifests))
                 copy = replace(copy, compared_at=now, stored_bytes=stored)

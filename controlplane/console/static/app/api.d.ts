@@ -1294,6 +1294,7 @@ export interface BucketRecoveryPlan {
   points: RecoveryPoint[];
   chosen: RecoveryPoint;
   free_bytes: number;
+  notes: string[];
 }
 
 /** The mean CPU use of the nodes in the 15 minutes starting `at`. */

@@ -71,6 +71,7 @@ class RequestRecovery(Struct, frozen=True, kw_only=True, tag="request_target_rec
     journal: FetchJournal
     steps: tuple[str, ...]
     no_return: frozenset[str]
+    notes: tuple[str, ...] = ()
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -95,6 +96,7 @@ class RequestRecovery(Struct, frozen=True, kw_only=True, tag="request_target_rec
             by=self.by,
             within=RECOVER_DEADLINE,
             journal=new,
+            notes=self.notes,
         )
         open_saga(transaction, replace(operation, target_name=new.name))
         transaction.audit(RECOVER, new.target, self.by)

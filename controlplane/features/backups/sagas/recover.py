@@ -24,6 +24,7 @@ from shared.messages.buckets import AdoptFetched, PollFetch
 from shared.messages.vault import (
     EndJob,
     ForgetTarget,
+    FoundSeries,
     Stage,
     TargetAdopted,
     VaultAnswer,
@@ -31,13 +32,13 @@ from shared.messages.vault import (
     VaultRequest,
 )
 from shared.model import Operation
-from shared.records.backups import BackupTarget, Vault
+from shared.records.backups import BackupSeries, BackupTarget, Vault
 
 log = logging.getLogger("controlplane.sagas.recover")
 
 # The vault opens the repository of each VM, some 5 in a second.
 ADOPT_LIMIT_S = 900.0
-# A vault that is silent may still be downloading, so only its answer or the user ends the wait.
+# For a silent vault, at the end. During the download, only the user or the deadline ends the wait.
 END_LIMIT = timedelta(minutes=1)
 
 
@@ -64,7 +65,9 @@ async def _adopt(context: StepContext) -> Outcome:
         command.decide(transaction)
         return operation
 
-    otherwise = f"the download is complete: novacron backup target adopt NAME {journal.to}"
+    otherwise = (
+        f"the download is complete: novacron backup target adopt {journal.name} {journal.to}"
+    )
     try:
         context.rehearse(register)
     except NovacronError as error:
@@ -72,10 +75,15 @@ async def _adopt(context: StepContext) -> Outcome:
     request = AdoptFetched(work=journal.work, target=journal.target)
     found = await _ask(context, request, f"the vault was restarted; {otherwise}")
     assert isinstance(found, TargetAdopted), "the answer to this request"
-    if known is None or (known.vault, known.url) != (journal.vault, journal.to):
-        await submit(command)
-    for first in range(0, len(found.series), SERIES_INDEXED_AT_ONCE):
-        series = found.series[first : first + SERIES_INDEXED_AT_ONCE]
+    await submit(command)
+    # The recovery point may be older than a VM's first backup.
+    every = {
+        it.vm: FoundSeries(vm=it.vm, vm_name=it.vm_name, tenant=it.tenant, backups=())
+        for it in (stored.record for stored in context.state.all_of(BackupSeries))
+        if it.target == journal.target
+    } | {it.vm: it for it in found.series}
+    for first in range(0, len(every), SERIES_INDEXED_AT_ONCE):
+        series = tuple(every.values())[first : first + SERIES_INDEXED_AT_ONCE]
         await submit(IndexBackups(target_id=journal.target, series=series, as_of=as_of))
     former = None if known is None else context.state.find(Vault, known.vault)
     if former is not None and former.id != journal.vault:

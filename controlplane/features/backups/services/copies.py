@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import re
 from contextlib import suppress
 from datetime import datetime
@@ -120,6 +121,7 @@ class BucketRecoveryPlan(Struct, frozen=True, kw_only=True):
     points: tuple[RecoveryPoint, ...]
     chosen: RecoveryPoint
     free_bytes: int
+    notes: tuple[str, ...]
 
 
 @needs(write_permission(BackupTarget))
@@ -173,7 +175,7 @@ async def recover_target(
     try:
         await _ask(context, vault, request, VaultJobState)
         return await start_operation(context, command)
-    except NovacronError:
+    except (NovacronError, asyncio.CancelledError):
         # If the operation was committed after all, it fails and names the remedy.
         with suppress(NovacronError):
             await context.vaults(vault, EndJob(work=request.work))
@@ -185,9 +187,11 @@ async def plan_recovery(
     context: Context, principal: Principal, order: BucketRecoveryOrder
 ) -> BucketRecoveryPlan:
     """Raises ValidationFailed, StateConflict, UpgradeUnfinished, what the vault refuses with."""
-    vault, request, _ = await _recovery(context, principal, order)
+    vault, request, command = await _recovery(context, principal, order)
     plan = await _ask(context, vault, replace(request, dry_run=True), FetchPlan)
-    return BucketRecoveryPlan(points=plan.points, chosen=plan.chosen, free_bytes=plan.free_bytes)
+    return BucketRecoveryPlan(
+        points=plan.points, chosen=plan.chosen, free_bytes=plan.free_bytes, notes=command.notes
+    )
 
 
 def _target_and_vault(
@@ -245,8 +249,16 @@ async def _recovery(
         at=context.clock.now(),
     )
     by = principal.author
+    replaced = (
+        f"this replaces the existing target {order.name} and ends its copy, and its files stay "
+        "where they are; for a drill, choose another name"
+    )
     command = RequestRecovery(
-        journal=journal, steps=RECOVERING.names, no_return=RECOVERING.no_return, by=by
+        journal=journal,
+        steps=RECOVERING.names,
+        no_return=RECOVERING.no_return,
+        notes=() if known is None else (replaced,),
+        by=by,
     )
     # What the cluster would refuse must not be downloaded.
     await dry_run(context, command)

@@ -50,6 +50,7 @@ NO_VM_CHANGE = """
     release_choice remove_cell remove_node remove_public_certificate remove_taint remove_vault
     renew_certificate renew_public_certificate renew_session replay_event_sink replay_webhook_events
     replay_webhook_since request_import_copy request_power_test request_selftest request_verify
+    record_backup_copy request_target_recovery
     reset_guesses revoke_node rotate_webhook_secret route_network set_cap set_cell_labels
     set_cordon set_exemption set_network_dns
     set_group_role set_password set_power set_preferences set_public_certificate set_role set_share
