@@ -9,12 +9,13 @@ from shared.errors import FieldError, ValidationFailed
 from shared.messages.buckets import BucketKey
 
 _PAIR = re.compile(
-    r"""(?<![\w-])["']?([A-Za-z][\w-]{0,60}(?: \w{1,12}){0,2})["']?[ \t]*[=:][ \t]*"""
-    r"""(?:"([^"\n]*)"|'([^'\n]*)'|([^\s,;]*))"""
+    r"""(?<![\w-])["']?([A-Za-z][\w-]{0,60}(?: \w{1,12}){0,2})["']?[ \t\xa0]*[=:][ \t\xa0]*"""
+    r"""(?:"([^"\n]*)"|'([^'\n]*)'|(?![{\[])([^\s,;]*))"""
 )
 # Names in lower case, without separators.
 _ID = re.compile(r"(accesskey(id)?|keyid)$")
 _SECRET = re.compile(r"(secret(access)?key|applicationkey|^secret)$")
+_HEADER = re.compile(r'[\w ",;\t]+')
 _VALUE = re.compile(r"[!-~]{1,256}")
 _FORMS = (
     "write the access key id on the first line and the secret on the second, or use the "
@@ -46,9 +47,12 @@ def bucket_key_of(text: str) -> BucketKey:
 
 def _pairs(lines: list[str]) -> list[tuple[str, str]]:
     """Return the names and values of a table with a header, or else of assignments."""
-    if lines and re.fullmatch(r'[\w "]+([,;][\w "]+)+', lines[0]):
+    for number, line in enumerate(lines):
+        separator = re.search(r"[,;\t]", line)
+        if not separator or "secret" not in line.lower() or not _HEADER.fullmatch(line):
+            continue
         try:
-            header, *rows = csv.reader(lines, delimiter=";" if ";" in lines[0] else ",")
+            header, *rows = csv.reader(lines[number:], delimiter=separator[0])
         except csv.Error:
             return []
         return [pair for row in rows for pair in zip(header, map(str.strip, row), strict=False)]

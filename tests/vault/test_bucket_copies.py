@@ -49,7 +49,7 @@ from shared.messages.vault import (
 )
 from shared.parts.cluster.buckets import CopyState
 from tests.source_tree import ROOT
-from tests.vault.disks import MIB, are_equal, make_disk, write
+from tests.vault.disks import MIB, are_equal, make_disk, opened, throttled, write
 from tests.vault.saving import DISK_MIB, VM, order, restored, save
 from tests.vault.vault_process import WORK_LIMIT_S, VaultProcess
 from tests.worlds.vault.bucket_server import BucketServer, bucket_server
@@ -274,6 +274,28 @@ def test_a_compaction_that_an_upload_prevents_happens_later(site: Site) -> None:
     site.delete("backup-2")
     site.until(lambda _: not any(key.startswith(VM) for key in site.server.bucket.content()))
     assert site.until_off_site().problems == ()
+
+
+@pytest.mark.long
+def test_unfinished_work_is_no_backup_in_the_bucket(site: Site, tmp_path: Path) -> None:
+    site.back_up("backup-1")
+    command = ("borg", "rename", f"{site.path / VM}::backup-1", "copy.checkpoint")
+    borg = {"BORG_PASSPHRASE": site.passphrase, "BORG_BASE_DIR": str(tmp_path)}
+    subprocess.run(command, env=os.environ | borg, check=True)
+    again = AdoptTarget(target=site.target, url=str(site.path), passphrase=site.passphrase)
+    site.vault.call(again, TargetAdopted)
+    request = order("backup-2", "vda", target=site.target)
+    token = site.vault.until(request, Stage.WAITING).tokens["vda"]
+    with opened(site.disk, "vda") as connection, throttled(connection, MIB, cut=False) as stalled:
+        relay = site.vault.relay(stalled, token)
+        site.copy()
+        assert site.until_off_site().problems == ()
+        assert f"{VM}/config" in site.server.bucket.content()
+        assert site.vault.call(request, VaultJobState).problem is None
+        site.vault.call(EndJob(work="backup-2"), Accepted)
+        relay.join()
+    site.back_up("backup-3")
+    assert site.until_off_site("backup-3").problems == ()
 
 
 @pytest.mark.long
