@@ -24,6 +24,7 @@ from vault.bucket.manifest import MANIFEST, NEXT, OWN
 from vault.engine.faults import Fault
 
 EVENTS, VMS, DAY_S = 40, ("vm-a", "vm-b"), 86_400
+IN_MEMORY = "/dev/shm" if Path("/dev/shm").is_dir() else None
 
 
 class Broken(Exception):
@@ -296,7 +297,9 @@ def kill(step: str) -> None:
 
 def play(seed: int) -> None:
     """Raises Broken."""
-    with tempfile.TemporaryDirectory() as root, contextlib.ExitStack() as stack:
+    with contextlib.ExitStack() as stack:
+        stack.enter_context(mock.patch.object(tempfile, "tempdir", IN_MEMORY))
+        root = stack.enter_context(tempfile.TemporaryDirectory(prefix="bucket-storm-"))
         storm = Storm(seed, Path(root))
 
         def stepping(name: str, call: Callable[..., None]) -> Callable[..., None]:
@@ -321,4 +324,5 @@ if __name__ == "__main__":
         except Broken as error:
             broken += 1
             sys.stdout.write(f"seed {number}: {error}\n")
+            sys.stdout.flush()
     sys.exit(broken > 0)
