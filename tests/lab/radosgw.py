@@ -59,10 +59,10 @@ class Gateway:
 
     def __init__(self, ceph: Ceph) -> None:
         self.ceph, self.certificate = ceph, ceph.root / "radosgw.crt"
-        private = ceph.root / "radosgw.key"
+        private = f"{ceph.root}/radosgw.key"
         run(
             *("openssl", "req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256"),
-            *("-nodes", "-subj", "/CN=radosgw", "-keyout", private, "-out", self.certificate),
+            *("-nodes", "-subj", "/CN=radosgw", "-keyout", private, "-out", str(self.certificate)),
             *("-addext", f"subjectAltName=IP:{ADDRESS},IP:127.0.0.1"),
         )
         ceph.admin("ceph", "config", "set", "global", "osd_pool_default_pg_num", 1)

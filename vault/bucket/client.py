@@ -17,6 +17,7 @@ from typing import BinaryIO
 from urllib.parse import quote
 from xml.etree import ElementTree as ET
 
+from shared.transport.client_tls import trusting
 from vault.bucket.place import Place
 from vault.engine.faults import Fault
 
@@ -70,7 +71,7 @@ class Refused(Fault):
 class Client:
     def __init__(self, place: Place, access_key_id: str, secret_access_key: str) -> None:
         self._place, self._id, self._secret = place, access_key_id, secret_access_key
-        self._tls = ssl.create_default_context() if place.is_secure else None
+        self._tls = trusting() if place.is_secure else None
 
     def document(self, root: str, query: Mapping[str, str]) -> ET.Element:
         """Return an XML answer about the bucket, without namespaces. Raises Fault."""

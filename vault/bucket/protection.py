@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import secrets
+from collections.abc import Callable
 from xml.etree import ElementTree as ET
 
 from vault.bucket.client import Refused
@@ -14,7 +15,7 @@ PASSED, FAILED, UNKNOWN = "passed", "failed", "unknown"
 def check(bucket: S3Bucket, min_age_days: int) -> list[dict[str, str]]:
     """Return each ``check`` with its ``verdict`` and ``detail``. Raises Fault for bad input."""
     next(bucket.objects(), None)  # A key that may do nothing at all must not pass.
-    checks = {
+    checks: dict[str, Callable[[], tuple[str, str]]] = {
         "versioning": lambda: _versioning(bucket),
         "version_deletion": lambda: _version_deletion(bucket),
         "lifecycle": lambda: _lifecycle(bucket, min_age_days),

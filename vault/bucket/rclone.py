@@ -10,7 +10,7 @@ import signal
 import ssl
 import subprocess
 import tempfile
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 
 from vault.bucket.port import Progress
 from vault.engine.faults import Fault
@@ -58,7 +58,6 @@ def copy(
     trusted = ssl.get_default_verify_paths()
     environment |= {"SSL_CERT_FILE": trusted.cafile or "", "SSL_CERT_DIR": trusted.capath or ""}
     environment |= {"HOME": "/nonexistent", "AWS_EC2_METADATA_DISABLED": "true"}
-    error = last = ""
     with tempfile.TemporaryFile() as names:
         names.writelines(f"{key}\n".encode() for key in keys)
         names.seek(0)
@@ -71,20 +70,27 @@ def copy(
             preexec_fn=_dying_with(os.getpid()),  # noqa: PLW1509 - it takes no lock
         ) as process:
             try:
-                for line in process.stderr or ():
-                    try:
-                        entry = json.loads(line)
-                    except ValueError:
-                        entry = {"msg": line.decode(errors="replace")}
-                    if "stats" in entry:
-                        progress(entry["stats"]["bytes"], entry["stats"]["totalBytes"])
-                    else:
-                        last = entry["msg"]
-                        error = error or (last if entry.get("level") == "error" else "")
+                error = _follow(process.stderr or (), progress)
             except BaseException:
                 process.kill()
                 raise
-    return (error or last or f"status {process.returncode}") if process.returncode else None
+    return (error or f"status {process.returncode}") if process.returncode else None
+
+
+def _follow(log: Iterable[bytes], progress: Progress) -> str:
+    """Report the progress; return the first error, or else the last message."""
+    error = last = ""
+    for line in log:
+        try:
+            entry = json.loads(line)
+        except ValueError:
+            entry = {"msg": line.decode(errors="replace")}
+        if "stats" in entry:
+            progress(entry["stats"]["bytes"], entry["stats"]["totalBytes"])
+        else:
+            last = entry["msg"]
+            error = error or (last if entry.get("level") == "error" else "")
+    return error or last
 
 
 def _dying_with(parent: int) -> Callable[[], None]:

@@ -6,6 +6,7 @@ import hashlib
 import json
 import re
 import time
+from functools import partial
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -96,7 +97,7 @@ def test_a_refusal_has_its_cause(
     gateway: Gateway, tmp_path: Path, code: str, url: str, key: Key
 ) -> None:
     bucket = gateway.bucket(url.format(gateway.create_bucket(protected=False)), key)
-    for call in (lambda: bucket.write("a", b"a"), lambda: upload(bucket, tmp_path)):
+    for call in (partial(bucket.write, "a", b"a"), partial(upload, bucket, tmp_path)):
         with pytest.raises(Fault) as raised:
             call()
         assert raised.value.code == code
@@ -163,9 +164,9 @@ def test_planted_names_stop_no_listing_and_no_transfer(
 def test_a_download_names_a_full_disk(gateway: Gateway, tmp_path: Path) -> None:
     bucket = gateway.bucket(gateway.create_bucket())
     bucket.write("file", bytes(2 << 20))
-    run("mount", "-t", "tmpfs", "-o", "size=1M", "tmpfs", tmp_path)
+    run("mount", "-t", "tmpfs", "-o", "size=1M", "tmpfs", str(tmp_path))
     try:
         with pytest.raises(Fault, match="is full"):
             bucket.download(tmp_path, ["file"], time.time() + 1, lambda *_: None)
     finally:
-        run("umount", tmp_path)
+        run("umount", str(tmp_path))
