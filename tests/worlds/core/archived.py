@@ -25,6 +25,7 @@ def archive(
     """Return the series of a VM's one backup, which has ``contents`` by disk."""
     vault = vaults.reached(VAULT.address)
     vault.targets[TARGET.id] = vault.urls[TARGET.id] = TARGET.url
+    vault.passphrases[TARGET.url] = f"passphrase of {TARGET.url}"
     transfer_s, vault.transfer_s = vault.transfer_s, 0.0
     request = SaveDisks(
         target=TARGET.id,
