@@ -108,7 +108,7 @@ function Judged({ backup }) {
     return h(Badge, { look: "idle", icon: "lock", title }, "Held");
   }
   if (judgement?.verdict !== "not_judged") return null;
-  return h("small", { class: "quiet", title: judgement.reason }, "not judged");
+  return h("small", { class: "quiet", title: judgement.reason }, "not\u00a0judged");
 }
 
 /** @param {BackupView} backup */

@@ -57,9 +57,9 @@ function CopyDialog({ opened, close }) {
               ["Pending", size(copy.pending_bytes)],
               ["Stored with old versions", size(copy.stored_bytes)],
               ["Compared", copy.compared_at ? h(Ago, { at: copy.compared_at }) : "not yet"],
+              ["Protection", h(Checks, { checks: copy.protection })],
             ],
           }),
-          h(Checks, { checks: copy.protection }),
         ]
       : h("p", null, "The copying was stopped."),
   );
@@ -75,12 +75,9 @@ const LOOKS = { passed: "good", failed: "bad" };
 
 /** @param {{checks: Protection[]}} props */
 function Checks({ checks }) {
-  return [
-    h("h3", null, "Protection against a stolen key"),
-    checks.map(({ check, verdict, detail }) =>
-      h("p", null, h(Badge, { look: LOOKS[verdict] ?? "warn" }, verdict), ` ${detail || check}`),
-    ),
-  ];
+  return checks.map(({ check, verdict, detail }) =>
+    h("div", null, h(Badge, { look: LOOKS[verdict] ?? "warn" }, verdict), ` ${detail || check}`),
+  );
 }
 
 /** @type {import("../../parts/form.js").FormField[]} */
