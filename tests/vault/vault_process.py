@@ -80,6 +80,11 @@ class VaultProcess:
     def place(self) -> VaultPlace:
         return VaultPlace(name=NAME, address=f"127.0.0.1:{self.port}")
 
+    @property
+    def pid(self) -> int:
+        assert self._process is not None
+        return self._process.pid
+
     def start(self) -> None:
         """Start the vault, and return once it accepts connections."""
         self._process = start_vault(self.config, self.port)
