@@ -211,7 +211,9 @@ def test_a_new_vault_is_killed_during_a_download(story: Story) -> None:
     story.vault.start()
     versions, vault, to = list(story.bucket.versions()), story.vault, story.directory / "new"
     passphrase = story.site.passphrase
-    fetch = FetchCopy(work="op-1", place=story.site.place, key=KEY, passphrase=passphrase, to=str(to))
+    fetch = FetchCopy(
+        work="op-1", place=story.site.place, key=KEY, passphrase=passphrase, to=str(to)
+    )
     adoption = AdoptTarget(target=TARGET, url=str(to), passphrase=passphrase)
     whole, stalled = to / PARTIAL / first, to / PARTIAL / second
     stalled.parent.mkdir(parents=True)
