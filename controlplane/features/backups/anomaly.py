@@ -20,8 +20,10 @@ HISTORY_MIN, HISTORY_MAX = 5, 21
 # An outlier reads and adds so many times the median, and adds at least ADDED_MIN_BYTES.
 READ_FACTOR, ADDED_FACTOR = 3, 5
 ADDED_MIN_BYTES = 32 * MIB
-# Data does not compress if the target keeps this part of what was read.
-DENSE = 0.65
+# Its density, the part of what was read that the target keeps, is above that of package upgrades
+# (up to 0.52) and the VM's median. A third of the files encrypted in place gives 0.60.
+DENSITY_MIN, DENSITY_RISE = 0.57, 0.1
+INCOMPRESSIBLE = 0.8
 # A longer gap allows more changes, but a VM that was off for months has made none.
 GAP_FACTOR_MAX = 4.0
 HOLD = timedelta(days=30)
@@ -56,7 +58,8 @@ def judge(new: Increment, history: Sequence[Increment]) -> Judgement:
     """Return the verdict on an incremental backup, with the medians that it was compared with."""
     if len(history) < HISTORY_MIN:
         return _not_judged(f"fewer than {HISTORY_MIN} earlier incremental backups")
-    if 2 * sum(map(_is_dense, history)) > len(history):
+    density = median([each.kept_bytes / each.read_bytes for each in history if each.read_bytes] or [0])
+    if density >= INCOMPRESSIBLE:
         return _not_judged("the VM's data does not compress")
     gaps = new.gap_s / max(1, median(each.gap_s for each in history))
     scale = min(max(1.0, gaps), GAP_FACTOR_MAX)
@@ -65,7 +68,7 @@ def judge(new: Increment, history: Sequence[Increment]) -> Judgement:
     is_unusual = (
         new.read_bytes >= READ_FACTOR * read
         and new.kept_bytes >= max(ADDED_FACTOR * kept, ADDED_MIN_BYTES)
-        and _is_dense(new)
+        and new.kept_bytes >= max(DENSITY_MIN, density + DENSITY_RISE) * new.read_bytes
     )
     verdict = Verdict.UNUSUAL if is_unusual else Verdict.USUAL
     return Judgement(verdict=verdict, usual_read_bytes=read, usual_kept_bytes=kept)
@@ -106,10 +109,6 @@ def _to_hold(earlier: Sequence[Backup], at: datetime) -> tuple[str, ...]:
 
 def _holds(outlier: Backup) -> tuple[str, ...]:
     return () if outlier.judgement is None else outlier.judgement.holds
-
-
-def _is_dense(increment: Increment) -> bool:
-    return increment.kept_bytes >= DENSE * increment.read_bytes > 0
 
 
 def _not_judged(reason: str) -> Judgement:

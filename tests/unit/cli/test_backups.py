@@ -325,3 +325,18 @@ def test_options_of_which_one_would_be_ignored_are_refused(cli: Cli, api: FakeAp
         assert cli.run("backup", "plan", "set", "gold", *options) == 2
         assert reason in cli.stderr
     assert api.requests == []
+
+
+def test_an_unusual_backup_is_marked_and_accepted(cli: Cli, api: FakeApi) -> None:
+    held = BACKUP | {"held_by": "backup-2", "held_until": "2026-12-20T09:00:00Z"}
+    found = {"verdict": "unusual", "usual_kept_bytes": 512, "holds": ["backup-1"]}
+    outlier = held | {"id": "backup-2", "judgement": found}
+    api.on("GET", "backups", listing(outlier, held))
+    assert cli.run("backup", "ls") == 0
+    assert [line.split()[-2] for line in cli.stdout.splitlines()[1:]] == ["unusual", "held"]
+    api.on("GET", "backups/backup-2", outlier)
+    assert cli.run("backup", "show", "backup-2") == 0
+    assert all(part in cli.stdout for part in ("add 512 B", "backup accept backup-2", "backup-1"))
+    api.on("POST", "backups/backup-2/actions/accept", outlier)
+    assert cli.run("backup", "accept", "backup-2") == 0
+    assert cli.stdout == "backup-2 accepted\n"
