@@ -59,11 +59,13 @@ def open_outliers(backups: Sequence[Backup], now: datetime) -> list[Backup]:
     vault has given a later backup.
     """
     outliers = list(filter(is_outlier, backups))
-    dates = [each.at for each in backups if each.at <= now] if outliers else []
+    if not outliers:
+        return []
+    latest = max((each.at for each in backups if each.at <= now), default=None)
     return [
         each
         for each in outliers
-        if (until := each.judgement and each.judgement.until) and all(at < until for at in dates)
+        if (until := each.judgement and each.judgement.until) and (not latest or latest < until)
     ]
 
 

@@ -124,6 +124,7 @@ class BackupSeries(Record, frozen=True, kw_only=True):
     ``failure`` is None after a good backup. ``expired``: the VM was a self-test's, and all its
     backups are deleted as soon as their vault allows it. ``history`` is what new backups are
     compared with; it outlasts pruning, and has no outlier that nobody has accepted.
+    ``full_bytes`` were read by the last full backup.
     """
 
     vm: str
@@ -136,6 +137,7 @@ class BackupSeries(Record, frozen=True, kw_only=True):
     failure: BackupFailure | None = None
     expired: bool = False
     history: tuple[Increment, ...] = ()
+    full_bytes: int = 0
 
 
 class ArchivedVm(Struct, frozen=True, kw_only=True):

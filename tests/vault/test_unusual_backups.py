@@ -88,7 +88,7 @@ def ordinary_day(root: Path) -> None:
 
 
 def upgrade(root: Path, pattern: str, *, keeps_packages: bool = True) -> None:
-    """Unpack 30 MiB of packages; ``apt-get`` also leaves them in its cache."""
+    """Unpack up to 32 MiB of packages; ``apt-get`` also leaves them in its cache."""
     left = 32 * MIB
     for path in sorted(PACKAGES.glob(pattern)):
         if MIB < (size := path.stat().st_size) < left:
@@ -137,7 +137,7 @@ class Guest:
             self.history.append(self.back_up())
             self.base = f"backup-{self.count}"
         print("\nfull, then ordinary days:", *map(figures, self.history), sep="\n  ")
-        del self.history[0]
+        self.full_bytes = self.history.pop(0).read_bytes
         for path in (self.raw, self.disk):
             qemu("cp", "--sparse=always", path, f"{path}.before")
 
@@ -167,7 +167,7 @@ class Guest:
 
     def verdict(self, name: str) -> Verdict:
         made = self.back_up()
-        verdict = judge(made, self.history).verdict
+        verdict = judge(made, self.history, self.full_bytes).verdict
         print(f"\n{name}: {figures(made)}: {verdict}")
         return verdict
 

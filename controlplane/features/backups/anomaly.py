@@ -20,9 +20,12 @@ HISTORY_MIN, HISTORY_MAX = 5, 21
 # An outlier reads and adds so many times the median, and adds at least ADDED_MIN_BYTES.
 READ_FACTOR, ADDED_FACTOR = 3, 5
 ADDED_MIN_BYTES = 32 * MIB
-# Its density, the part of what was read that the target keeps, is above that of package upgrades
-# (up to 0.52) and the VM's median. A third of the files encrypted in place gives 0.60.
-DENSITY_MIN, DENSITY_RISE = 0.57, 0.1
+# Its density, the part of what was read that the target keeps, is above the VM's median, and above
+# that of a database with random keys (0.66).
+DENSITY_RISE, DENSITY_MIN = 0.1, 0.75
+# Files that are encrypted in place share chunks with intact ones: a third gives only 0.60, against
+# 0.52 for a package upgrade. But they are spread over more than half of the VM's data.
+SPREAD_DENSITY_MIN = 0.57
 INCOMPRESSIBLE = 0.8
 # A longer gap allows more changes, but a VM that was off for months has made none.
 GAP_FACTOR_MAX = 4.0
@@ -36,7 +39,7 @@ def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
 
     ``now`` is given with a new backup, whose hold is then not shortened by a slow vault clock.
     """
-    backups, history = list(series.backups), series.history
+    backups, history, full_bytes = list(series.backups), series.history, series.full_bytes
     for position, backup in enumerate(backups):
         if backup.judgement is not None:
             continue
@@ -45,30 +48,34 @@ def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
         increment = Increment(backup.read_bytes, backup.kept_bytes, max(0, int(gap_s)))
         if backup.mode is not BackupMode.INCREMENTAL or backup.why_full:
             found = _not_judged("a disk was read in full")
-        elif (found := judge(increment, history)).verdict is Verdict.UNUSUAL:
+            full_bytes = backup.read_bytes if backup.mode is BackupMode.FULL else full_bytes
+        elif (found := judge(increment, history, full_bytes)).verdict is Verdict.UNUSUAL:
             since = max(backup.at, now) if now and backup.id == series.base else backup.at
             found = replace(found, holds=_to_hold(earlier, backup.at), until=since + HOLD)
         else:
             history = (*history, increment)[-HISTORY_MAX:]
         backups[position] = replace(backup, judgement=found)
-    return replace(series, backups=tuple(backups), history=history)
+    return replace(series, backups=tuple(backups), history=history, full_bytes=full_bytes)
 
 
-def judge(new: Increment, history: Sequence[Increment]) -> Judgement:
+def judge(new: Increment, history: Sequence[Increment], full_bytes: int) -> Judgement:
     """Return the verdict on an incremental backup, with the medians that it was compared with."""
     if len(history) < HISTORY_MIN:
         return _not_judged(f"fewer than {HISTORY_MIN} earlier incremental backups")
-    density = median([each.kept_bytes / each.read_bytes for each in history if each.read_bytes] or [0])
+    density = median(
+        [each.kept_bytes / each.read_bytes for each in history if each.read_bytes] or [0]
+    )
     if density >= INCOMPRESSIBLE:
         return _not_judged("the VM's data does not compress")
     gaps = new.gap_s / max(1, median(each.gap_s for each in history))
     scale = min(max(1.0, gaps), GAP_FACTOR_MAX)
     read = int(scale * median(each.read_bytes for each in history))
     kept = int(scale * median(each.kept_bytes for each in history))
+    least = SPREAD_DENSITY_MIN if 2 * new.read_bytes > full_bytes else DENSITY_MIN
     is_unusual = (
         new.read_bytes >= READ_FACTOR * read
         and new.kept_bytes >= max(ADDED_FACTOR * kept, ADDED_MIN_BYTES)
-        and new.kept_bytes >= max(DENSITY_MIN, density + DENSITY_RISE) * new.read_bytes
+        and new.kept_bytes >= max(least, density + DENSITY_RISE) * new.read_bytes
     )
     verdict = Verdict.UNUSUAL if is_unusual else Verdict.USUAL
     return Judgement(verdict=verdict, usual_read_bytes=read, usual_kept_bytes=kept)

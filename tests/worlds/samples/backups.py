@@ -48,6 +48,7 @@ BACKUPS: tuple[Struct, ...] = (
         failure=backups.BackupFailure(at=AT, code="target_full", detail="it is full", count=2),
         expired=True,
         history=(backups.Increment(2, 1, 86400),),
+        full_bytes=9,
     ),
     backups.Vault(
         id="vault-1",

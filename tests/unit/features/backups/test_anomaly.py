@@ -54,7 +54,9 @@ def day(number: float) -> datetime:
 
 def backup(number: int, kind: str, at: datetime | None = None) -> Backup:
     made = Backup(id=f"backup-{number:03}", at=at or day(number), mode=BackupMode.INCREMENTAL)
-    return replace(made, plan="p", **{"read_bytes": 100 * MIB, "kept_bytes": 20 * MIB} | KINDS[kind])
+    return replace(
+        made, plan="p", **{"read_bytes": 100 * MIB, "kept_bytes": 20 * MIB} | KINDS[kind]
+    )
 
 
 def added(series: BackupSeries, new: Backup, now: datetime) -> BackupSeries:
@@ -86,6 +88,8 @@ QUIET = [step(100, 20)] * 5
         (QUIET, step(3000, 600), USUAL),  # compresses
         ([step(12, 3)] * 5, step(311, 189), UNUSUAL),  # measured: a third encrypted in place
         ([step(12, 3)] * 5, step(200, 103), USUAL),  # measured: an upgrade of libraries
+        ([step(12, 3)] * 5, step(88, 58), USUAL),  # measured: a database load
+        ([step(12, 3)] * 5, step(120, 104), UNUSUAL),  # measured: random bytes
         ([step(100, 65)] * 5, step(3000, 2100), USUAL),  # compresses as badly as ever
         ([step(100, 65)] * 5, step(3000, 2700), UNUSUAL),
         (QUIET, step(200, 200), USUAL),  # reads little
@@ -103,7 +107,7 @@ QUIET = [step(100, 20)] * 5
     ],
 )
 def test_verdict(history: list[Increment], new: Increment, verdict: Verdict) -> None:
-    found = judge(new, history)
+    found = judge(new, history, full_bytes=355 * MIB)
     assert (found.verdict, bool(found.reason)) == (verdict, verdict is NOT_JUDGED)
 
 
@@ -136,6 +140,7 @@ def test_endless_outliers_hold_the_first_good_backup_and_few_others() -> None:
 def test_hold_lasts_until_each_outlier_is_accepted_and_only_they_join_the_history() -> None:
     series = after("F.....XX")
     assert {each.kept_bytes for each in series.history} == {20 * MIB}
+    assert series.full_bytes == 3000 * MIB
     good, first, second = series.backups
     series = accepted(series, first)
     assert surplus(series, PLANS, day(8)) == (first.id,)
