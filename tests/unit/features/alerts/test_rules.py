@@ -57,6 +57,7 @@ NAMES = {
 # Rules whose fault shows after a while: in an hour of history, or in the moment of a change.
 OWN_TESTS = {"pool_fills", "foreign_writes"}
 NAMES |= {"peer": "rome", "run": "roll-1", "reason": "unreachable"}
+NAMES |= {"vm_name": "web-1", "backup": "backup-1", "read_mib": "300", "usual_mib": "3"}
 
 
 def series_of(rule: AlertRule, value: float) -> tuple[Series, ...]:
