@@ -45,6 +45,7 @@ NAMES = {
     "resource": "memory",
     "tenant": "red",
     "standby": "db",
+    "target": "main",
     "schedule": "hourly",
     "import": "web",
     "receiver": "webhook",
