@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ctypes
+import hashlib
 import json
 import os
 import shutil
@@ -11,11 +12,13 @@ import ssl
 import subprocess
 import tempfile
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
 
 from vault.bucket.port import Progress
 from vault.engine.faults import Fault
 
-MULTIPART_BYTES = 64 * 1024**2
+MULTIPART_BYTES, PART_BYTES = 64 * 1024**2, 8 * 1024**2
 _PR_SET_PDEATHSIG = 1
 _SETTINGS = {
     "CONFIG": os.devnull,
@@ -36,7 +39,7 @@ _SETTINGS = {
     "TRANSFERS": "4",
     "BUFFER_SIZE": "2M",
     "S3_UPLOAD_CUTOFF": f"{MULTIPART_BYTES}B",
-    "S3_CHUNK_SIZE": "8M",
+    "S3_CHUNK_SIZE": f"{PART_BYTES}B",
     "S3_UPLOAD_CONCURRENCY": "2",
     "S3_NO_CHECK_BUCKET": "true",
     "S3_ENV_AUTH": "false",
@@ -48,6 +51,16 @@ def program() -> str:
     if (found := shutil.which("rclone")) is None:
         raise Fault("no_rclone", "rclone is not installed on this machine: apt install rclone")
     return found
+
+
+def etag_of(path: Path) -> str:
+    """Return the ETag that a file's upload gets, unless the server encrypts it with a KMS."""
+    md5 = partial(hashlib.md5, usedforsecurity=False)
+    with path.open("rb") as file:
+        if path.stat().st_size < MULTIPART_BYTES:
+            return hashlib.file_digest(file, md5).hexdigest()
+        parts = [md5(part).digest() for part in iter(partial(file.read, PART_BYTES), b"")]
+    return f"{md5(b''.join(parts)).hexdigest()}-{len(parts)}"
 
 
 def copy(

@@ -99,12 +99,11 @@ class S3Bucket:
 
     def upload(self, root: Path, keys: Sequence[str], progress: Progress, *, force: bool) -> None:
         total = sum((root / key).stat().st_size for key in keys)
-        forced = set(keys) if force else self._planted(keys)
+        due = sorted(set(keys) - (set() if force else self._arrived(root, keys)))
+        # rclone cannot list a folder in which a stolen key has left names that XML cannot hold.
+        more = {"IGNORE_TIMES": "true", "NO_TRAVERSE": "true"}
         ends = str(root.absolute()), self._root
-        for some, rule in ((forced, "IGNORE_TIMES"), (set(keys) - forced, "CHECKSUM")):
-            # rclone cannot list a folder in which a stolen key has left names that XML cannot hold.
-            more = {rule: "true", "NO_TRAVERSE": "true"}
-            self._copy(ends, sorted(some), more, lambda done, _: progress(min(done, total), total))
+        self._copy(ends, due, more, lambda done, _: progress(min(done, total), total))
         progress(total, total)
 
     def download(self, root: Path, keys: Sequence[str], at_s: float, progress: Progress) -> None:
@@ -119,15 +118,14 @@ class S3Bucket:
             if "XML syntax error" not in fault.detail:
                 raise
 
-    def _planted(self, keys: Sequence[str]) -> set[str]:
-        """Return the small objects that came in parts, and so not from a vault.
+    def _arrived(self, root: Path, keys: Sequence[str]) -> set[str]:
+        """Return the keys whose objects have the files' content, by the server's own checksum.
 
-        They may have no checksum, and rclone would then take an equal size for equal content.
+        rclone would trust an object's size or metadata, which a stolen key can choose.
         """
-        folders = {"".join(key.partition("/")[:2]) for key in keys}
-        found = (stored for folder in folders for stored in self.objects(folder))
-        odd = {it.key for it in found if "-" in it.etag and it.size < rclone.MULTIPART_BYTES}
-        return odd.intersection(keys)
+        wanted, folders = set(keys), {"".join(key.partition("/")[:2]) for key in keys}
+        found = (it for folder in folders for it in self.objects(folder) if it.key in wanted)
+        return {it.key for it in found if it.etag.strip('"') == rclone.etag_of(root / it.key)}
 
     def _copy(
         self, ends: tuple[str, str], keys: Sequence[str], more: dict[str, str], progress: Progress

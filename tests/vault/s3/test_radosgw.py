@@ -144,6 +144,14 @@ def test_a_planted_object_without_a_checksum_is_replaced(gateway: Gateway, tmp_p
     assert bucket.read("file") == b"data"
 
 
+def test_a_large_object_is_skipped_only_for_its_content(gateway: Gateway, tmp_path: Path) -> None:
+    bucket = gateway.bucket(gateway.create_bucket())
+    for last, versions in ((b"a", 1), (b"a", 1), (b"b", 2)):
+        (tmp_path / "file").write_bytes(bytes(rclone.MULTIPART_BYTES) + last)
+        bucket.upload(tmp_path, ["file"], lambda *_: None, force=False)
+        assert len(list(bucket.versions("file"))) == versions
+
+
 def test_planted_names_stop_no_listing_and_no_transfer(
     gateway: Gateway, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
