@@ -7,16 +7,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from shared.parts.cluster.buckets import BucketPlace, Protection
-
-
-class BucketKey(Struct, frozen=True, kw_only=True):
-    """Only the vault stores it."""
-
-    access_key_id: str
-    secret_access_key: str
-
-    def __repr__(self) -> str:
-        return "BucketKey(…)"
+from shared.text.bucket_keys import BucketKey as BucketKey  # noqa: PLC0414 - part of the calls
 
 
 class SetCopy(Struct, frozen=True, kw_only=True, tag="set_copy"):

@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import csv
 import re
 
-from shared.errors import FieldError, ValidationFailed
-from shared.messages.buckets import BucketKey
+from msgspec import Struct
 
-_PAIR = re.compile(
+from shared.errors import FieldError, ValidationFailed
+
+_PAIR = (
     r"""(?<![\w-])["']?([A-Za-z][\w-]{0,60}(?: \w{1,12}){0,2})["']?[ \t\xa0]*[=:][ \t\xa0]*"""
     r"""(?:"([^"\n]*)"|'([^'\n]*)'|(?![{\[])([^\s,;]*))"""
 )
@@ -21,6 +21,16 @@ _FORMS = (
     "write the access key id on the first line and the secret on the second, or use the "
     "provider's CSV, JSON or credentials file"
 )
+
+
+class BucketKey(Struct, frozen=True, kw_only=True):
+    """Only the vault stores it."""
+
+    access_key_id: str
+    secret_access_key: str
+
+    def __repr__(self) -> str:
+        return "BucketKey(…)"
 
 
 def bucket_key_of(text: str) -> BucketKey:
@@ -47,6 +57,8 @@ def bucket_key_of(text: str) -> BucketKey:
 
 def _pairs(lines: list[str]) -> list[tuple[str, str]]:
     """Return the names and values of a table with a header, or else of assignments."""
+    import csv  # Replicas load this module for its type only.
+
     for number, line in enumerate(lines):
         separator = re.search(r"[,;\t]", line)
         if not separator or "secret" not in line.lower() or not _HEADER.fullmatch(line):
@@ -56,5 +68,5 @@ def _pairs(lines: list[str]) -> list[tuple[str, str]]:
         except csv.Error:
             return []
         return [pair for row in rows for pair in zip(header, map(str.strip, row), strict=False)]
-    found = _PAIR.findall("\n".join(lines).replace("\\/", "/"))
+    found = re.findall(_PAIR, "\n".join(lines).replace("\\/", "/"))
     return [(name, "".join(values)) for name, *values in found]

@@ -155,7 +155,7 @@ def test_backups_and_deletions_go_on_while_the_bucket_hangs(site: Site, director
 
     site.server.flowing.set()
     state = site.until_off_site("backup-2")
-    assert state.problems == state.findings == ()
+    assert (state.problems, state.findings) == ((), ())
     assert state.stored_bytes is not None
     assert state.stored_bytes > 2 * MIB
 

@@ -110,20 +110,24 @@ def _pending(source: DirectorySource, seal: Seal, url: str) -> int | None:
         path = source.path / MANIFEST
         last = seal.read_manifest(path.read_bytes()) if path.exists() else None
         known = last.repositories if last is not None and last.head["url"] == url else {}
-        total = 0
-        for name, repository_id, transaction in source.repositories():
-            old = known.get(repository_id)
-            first = 0 if old is None else old["transaction"] + 1
-            if transaction is None or transaction < first:
-                continue
-            root = source.path / name
-            for file in (*root.glob("data/*/*"), *root.glob(f"*.{transaction}")):
-                number = file.name.rpartition(".")[2]
-                if number.isdigit() and first <= int(number) <= transaction:
-                    with contextlib.suppress(FileNotFoundError):  # It was compacted meanwhile.
-                        total += file.stat().st_size
+        return sum(
+            _size(source.path / name, known[key]["transaction"] + 1 if key in known else 0, newest)
+            for name, key, newest in source.repositories()
+            if newest is not None
+        )
     except (Fault, OSError):
         return None
+
+
+def _size(repository: Path, first: int, last: int) -> int:
+    """Return the bytes of a range of segments, with the index of the last."""
+    total = 0
+    files = (*repository.glob("data/*/*"), *repository.glob(f"*.{last}")) if first <= last else ()
+    for file in files:
+        number = file.name.rpartition(".")[2]
+        if number.isdigit() and first <= int(number) <= last:
+            with contextlib.suppress(FileNotFoundError):  # It was compacted meanwhile.
+                total += file.stat().st_size
     return total
 
 

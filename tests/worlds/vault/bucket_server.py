@@ -113,7 +113,7 @@ class _Handler(BaseHTTPRequestHandler):
             return f"<VersioningConfiguration><Status>{status}</Status></VersioningConfiguration>"
         prefix, has_versions = query["prefix"], "versions" in query
         found = (bucket.versions if has_versions else bucket.objects)(prefix.removeprefix("main/"))
-        tag, entries = "Version" if has_versions else "Contents", {}
+        tag, entries = "Version" if has_versions else "Contents", dict[str, None]()
         for it in found:
             folder, below, _ = f"main/{it.key}".removeprefix(prefix).partition("/")
             at = datetime.fromtimestamp(it.at_s, UTC).isoformat(timespec="milliseconds")
