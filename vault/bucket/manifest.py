@@ -109,7 +109,7 @@ class Seal:
     """Writes and reads what the passphrase authenticates. A reader returns None for all else."""
 
     def __init__(self, passphrase: str) -> None:
-        self._key = hashlib.pbkdf2_hmac("sha256", passphrase.encode(), b"novacron copy", 100_000)
+        self._key = hashlib.pbkdf2_hmac("sha256", passphrase.encode(), b"novacron-copy", 100_000)
 
     def manifest(self, head: dict[str, Any], repositories: dict[str, Repository]) -> bytes:
         body = _line(repositories)
