@@ -22,6 +22,7 @@ from controlplane.commands.operations import REVERT_RESTART
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
 from controlplane.features.backups.commands.backups import BACKUP
+from controlplane.features.backups.commands.copies import RECOVER
 from controlplane.features.backups.commands.restores import RESTORE, RESTORE_VOLUME
 from controlplane.features.backups.commands.verification import VERIFY
 from controlplane.features.backups.schemas import (
@@ -31,6 +32,12 @@ from controlplane.features.backups.schemas import (
     VerifyOrder,
 )
 from controlplane.features.backups.services.backup_requests import back_up_vm
+from controlplane.features.backups.services.copies import (
+    BucketCopyOrder,
+    BucketRecoveryOrder,
+    copy_target,
+    recover_target,
+)
 from controlplane.features.backups.services.restores import restore_backup
 from controlplane.features.backups.services.verification import verify_backup
 from controlplane.features.exports.commands.backups import BACKUP_EXPORT
@@ -93,6 +100,7 @@ from tests.sim.observers.import_witness import ImportWitness
 from tests.sim.virtual_loop import run_virtual
 from tests.sim.watchdog.harness import Watchdogs
 from tests.sim.workloads.backups import TARGETS, add_vault
+from tests.worlds.core.archived import TARGET, VAULT
 
 OPEN = CordonOrder()
 # Longer than any time limit of a step, with an election in between.
@@ -426,6 +434,24 @@ async def _verify(world: SagaWorld, target: str) -> None:
     await verify_backup(world.cluster.context(), ADMIN, target, VerifyOrder(boot=True))
 
 
+async def _copied_to_a_bucket(world: SagaWorld) -> str:
+    await _backed_up_and_running(world)
+    order = BucketCopyOrder(url="s3://acme/main", access_key_id="id", secret_access_key="secret")
+    return (await copy_target(world.cluster.context(), ADMIN, TARGET.id, order)).id
+
+
+async def _recover(world: SagaWorld, target: str) -> None:
+    order = BucketRecoveryOrder(
+        name=TARGET.name,
+        url="s3://acme/main",
+        to="/recovered",
+        access_key_id="id",
+        secret_access_key="secret",
+        passphrase=world.cluster.vaults.at[VAULT.address].passphrase_of(TARGET.url),
+    )
+    await recover_target(world.cluster.context(), ADMIN, order)
+
+
 async def _lost_with_a_standby(world: SagaWorld) -> str:
     """Return a VM whose node is proven off, and of which the other one has a copy."""
     vm_id, context = await world.vm("web", "default"), world.cluster.context()
@@ -467,6 +493,7 @@ SETUPS: dict[str, Setup] = {
     RESTORE_VOLUME: Setup(_backed_up_and_running, _restore_volume, back=("web",)),
     STANDBY_START: Setup(_lost_with_a_standby, _start_from_standby, back=("web",)),
     VERIFY: Setup(_backed_up_and_running, _verify, back=("web",)),
+    RECOVER: Setup(_copied_to_a_bucket, _recover, back=("web",)),
     SELFTEST: Setup(_written_vm, _selftest, back=("web",)),
     EXPORT: Setup(_written_vm, saga_exports.export, back=("web",)),
     BACKUP_EXPORT: Setup(_backed_up_and_running, saga_exports.export_of_backup, back=("web",)),
