@@ -222,6 +222,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # Pure: prices, and what VMs at clouds cost and are mapped to.
         "controlplane.features.costs.prices",
         *(f"controlplane.features.clouds.{m}" for m in ("billing", "mapping", "port", "tags")),
+        # Pure: whether a backup is unusual.
+        "controlplane.features.backups.anomaly",
         # Pure: what becomes of guests in an update or a shutdown.
         *(f"controlplane.features.maintenance.{m}" for m in ("guests", "shutdown_order")),
         # Pure: the hub's directory, and what a member accepts of it.

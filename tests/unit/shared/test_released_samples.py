@@ -36,6 +36,7 @@ INSIDE_OTHERS = frozenset(
     {"Record", "Term", "BootSpec", "DiskSpec", "NicSpec", "GroupRule", "PlacementSpec", "HaSpec"}
     | {"GroupStatus", "GroupTimes", "GroupVersion", "Scaling"}
     | {"CloudStatus", "InstanceType", "Orphan", "Spent", "UnconfirmedCreation"}
+    | {"Increment", "Judgement"}
     | {"EventRuleStatus", "Exemption", "RuleLogEntry"}
     | {"MigrationSpec", "VmSpec", "Condition", "GuestRequest", "Attempt", "Problem", "VmStatus"}
     | {"CpuFacts", "NumaCell", "PoolFacts", "VersionFacts", "Inventory", "OperationStep", "Sample"}

@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 
 from shared.parts import schedules
+from shared.parts.cluster import buckets
 from shared.records import backups
 from tests.worlds.samples.library import AT
 
@@ -20,6 +21,7 @@ BACKUP = backups.Backup(
     kept_bytes=5,
     took_s=3.5,
     plan="backup-plan-1",
+    off_site=True,
     many_moments=True,
     judgement=backups.Judgement(
         verdict=backups.Verdict.UNUSUAL,
@@ -72,6 +74,26 @@ BACKUPS: tuple[Struct, ...] = (
         control_plane_newest_at=AT,
         control_plane_interval_s=720,
         disks=("sda",),
+        copy=buckets.CopyState(
+            place=buckets.BucketPlace(
+                url="s3://acme/main", endpoint="https://s3.example.com", region="eu"
+            ),
+            since=AT,
+            mib_per_s=20,
+            allow_unprotected=True,
+            revision="7",
+            manifest_at=AT,
+            pending_bytes=3,
+            stored_bytes=11,
+            compared_at=AT,
+            protection=(
+                buckets.Protection(
+                    check="versioning", verdict=buckets.CheckResult.FAILED, detail="it is off"
+                ),
+            ),
+            problems=("the key is refused",),
+            findings=(buckets.CopyFinding(at=AT, detail="1 object was missing"),),
+        ),
     ),
     backups.BackupPlan(
         id="backup-plan-1",
