@@ -10,9 +10,9 @@ from datetime import UTC, datetime
 from pathlib import Path
 from typing import Any
 
-from shared.messages.bucket_keys import bucket_key_of
 from shared.messages.buckets import FetchCopy, FetchPlan
 from shared.parts.cluster.buckets import BucketPlace
+from shared.text.bucket_keys import bucket_key_of
 from shared.text.text_files import read_given
 from vault.copies import orders
 from vault.engines import Engines

@@ -24,7 +24,7 @@ from sdk.views.backup import (
     Protection,
 )
 from shared.errors import ValidationFailed
-from shared.messages.bucket_keys import bucket_key_of
+from shared.text.bucket_keys import bucket_key_of
 from shared.text.text_files import read_given
 
 F = TypeVar("F", bound=Callable[..., Any])

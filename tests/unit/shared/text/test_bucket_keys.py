@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from shared.errors import ValidationFailed
-from shared.messages.bucket_keys import bucket_key_of
 from shared.messages.buckets import BucketKey
+from shared.text.bucket_keys import bucket_key_of
 
 ID, SECRET = "AKIAEXAMPLE1", "abc/DEF+ghi="
 FILES = (
