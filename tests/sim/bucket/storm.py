@@ -50,7 +50,9 @@ class Storm:
 
     def run(self) -> None:
         self.targets[0].claim()
-        events = [self.back_up] * 6 + [self.copy] * 4 + [self.copy_amid_a_fault] * 6
+        events: list[Callable[[Target], object]] = []
+        for event, weight in ((self.back_up, 6), (self.copy, 4), (self.copy_amid_a_fault, 6)):
+            events += [event] * weight
         events += [self.delete, self.delete, self.lose_repository, self.roll_back, self.drill]
         events += [self.copy_unmounted, self.lose_site, self.let_versions_expire]
         if self.bucket.is_versioned:
@@ -310,8 +312,8 @@ def play(seed: int) -> None:
             return step
 
         # No machine loses power here, so a flush is only a moment for a fault.
-        calls = {"fsync": lambda _: None, "rename": os.rename, "replace": os.replace}
-        for name, call in (calls | {"link": os.link}).items():
+        for name in ("fsync", "rename", "replace", "link"):
+            call = (lambda _: None) if name == "fsync" else getattr(os, name)
             stack.enter_context(mock.patch.object(os, name, stepping(name, call)))
         storm.run()
 

@@ -16,7 +16,7 @@ from tests.sim.workloads.undeletes import Undeletes
 
 WORKLOADS: dict[str, type] = {
     "alerts": Automation,
-    "backups": Backups,
+    "backups": Backups,  # Their copies in buckets have seeds of their own: tests/sim/bucket.
     "clouds": Automation,
     "costs": Automation,
     "expiry": Automation,
