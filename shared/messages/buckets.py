@@ -7,7 +7,7 @@ from datetime import datetime
 from msgspec import Struct
 
 from shared.parts.cluster.buckets import BucketPlace, Protection
-from shared.text.bucket_keys import BucketKey as BucketKey  # noqa: PLC0414 - part of the calls
+from shared.text.bucket_keys import BucketKey as BucketKey
 
 
 class SetCopy(Struct, frozen=True, kw_only=True, tag="set_copy"):

@@ -97,9 +97,8 @@ class Site:
         return self.vault.call(ReadCopy(target=self.target), CopiedBackups).backups.get(VM, ())
 
     def until_off_site(self, *backups: str) -> CopyState:
-        return self.until(
-            lambda it: it.revision and it.pending_bytes == 0 and self.off_site() == backups
-        )
+        self.until(lambda it: it.revision and it.pending_bytes == 0 and self.off_site() == backups)
+        return self.until(bool)  # The round may have ended between the two calls.
 
     def fetch(self, to: Path) -> FetchCopy:
         place, work = self.server.place, f"fetch-{self.target}"
@@ -210,12 +209,15 @@ def test_the_state_is_true_through_an_outage_and_a_restart(site: Site) -> None:
     site.server.bucket.remove(f"{VM}/config")
     site.vault.start()
     assert site.off_site() == ("backup-1",)
+    site.until(lambda it: it.problems)
     site.server.refusal = ""
     (finding,) = site.until_off_site("backup-1", "backup-2").findings
     assert f"{VM}/config" in finding.detail
+    site.back_up("backup-3")  # Its round begins after the last outcome is stored.
+    site.until_off_site("backup-1", "backup-2", "backup-3")
     site.vault.stop()
     site.vault.start()
-    assert site.until_off_site("backup-1", "backup-2").findings == (finding,)
+    assert site.until_off_site("backup-1", "backup-2", "backup-3").findings == (finding,)
 
 
 @pytest.mark.long
