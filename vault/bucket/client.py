@@ -18,8 +18,8 @@ from urllib.parse import quote
 from xml.etree import ElementTree as ET
 
 from shared.transport.client_tls import trusting
+from vault.bucket.fault import Fault
 from vault.bucket.place import Place
-from vault.engine.faults import Fault
 
 TIMEOUT_S = 20.0
 PAUSES_S = (0.5, 2.0)

@@ -11,6 +11,7 @@ from collections.abc import Collection, Iterator
 from datetime import UTC, datetime
 from pathlib import Path
 
+from vault.bucket.fault import Fault
 from vault.bucket.manifest import (
     MANIFEST,
     OWN,
@@ -24,7 +25,6 @@ from vault.bucket.manifest import (
 )
 from vault.bucket.ownership import Point, authentic, manifest_versions, ranked, sync, write_durably
 from vault.bucket.port import Bucket, Progress, Stored
-from vault.engine.faults import Fault
 
 PARTIAL = ".novacron-download"
 # Has a vanished repository whose VM has got a new one since.

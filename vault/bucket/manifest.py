@@ -13,7 +13,7 @@ import re
 from pathlib import Path
 from typing import Any, NamedTuple, TypedDict
 
-from vault.engine.faults import Fault
+from vault.bucket.fault import Fault
 
 FORMAT = 1
 MANIFEST, OWNER = "manifest.json", "owner.json"

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from vault.bucket.fault import Fault
 from vault.bucket.manifest import (
     HEAD_BYTES_MAX,
     MANIFEST,
@@ -22,7 +23,6 @@ from vault.bucket.manifest import (
     Seal,
 )
 from vault.bucket.port import Bucket, Stored
-from vault.engine.faults import Fault
 
 
 class Point(NamedTuple):

@@ -6,7 +6,7 @@ import ipaddress
 import re
 from typing import NamedTuple
 
-from vault.engine.faults import Fault
+from vault.bucket.fault import Fault
 
 _URL = re.compile(r"s3://([a-z0-9][a-z0-9.-]{1,61}[a-z0-9])((?:/\w[\w.=+-]*)*)/?", re.ASCII)
 _ENDPOINT = re.compile(

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 
+from vault.bucket.fault import Fault
 from vault.bucket.port import Progress
-from vault.engine.faults import Fault
 
 MULTIPART_BYTES, PART_BYTES = 64 * 1024**2, 8 * 1024**2
 _PR_SET_PDEATHSIG = 1

@@ -11,9 +11,9 @@ from xml.etree import ElementTree as ET
 
 from vault.bucket import rclone
 from vault.bucket.client import REFUSALS, Client, Refused
+from vault.bucket.fault import Fault
 from vault.bucket.place import place_of
 from vault.bucket.port import Progress, Stored
-from vault.engine.faults import Fault
 
 PAGE = 1000
 # A larger object is cut, and so is no manifest.

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import NamedTuple, TypedDict
 
 from vault.bucket import ownership
+from vault.bucket.fault import Fault
 from vault.bucket.manifest import (
     HEAD_BYTES_MAX,
     MANIFEST,
@@ -36,7 +37,6 @@ from vault.bucket.manifest import (
     sha256_of,
 )
 from vault.bucket.port import Bucket, Committed, Present, Progress, Source, Stored
-from vault.engine.faults import Fault
 
 # A round takes no further repository beyond this, so a first upload has manifests on its way, and
 # few compacted segments stay on the disk for their links.

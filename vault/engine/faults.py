@@ -8,19 +8,11 @@ import os
 import pwd
 from typing import Any
 
+from vault.bucket.fault import Fault as Fault
 from vault.engine import ssh_keys
 from vault.engine.settings import settings
 
 FULL = (errno.ENOSPC, errno.EDQUOT)
-
-
-class Fault(Exception):
-    """``code`` names an error of ``shared.errors``, or a fault of what a user gave."""
-
-    def __init__(self, code: str, detail: str) -> None:
-        super().__init__(detail)
-        self.code = code
-        self.detail = detail
 
 
 def explained(error: BaseException, place: str) -> Fault:
