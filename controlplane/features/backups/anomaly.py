@@ -30,8 +30,8 @@ INCOMPRESSIBLE = 0.8
 # A longer gap allows more changes, but a VM that was off for months has made none.
 GAP_FACTOR_MAX = 4.0
 HOLD = timedelta(days=30)
-# An endless row of outliers must not fill the series.
-HOLDS_MAX = 5
+# Outliers must not fill the series: with so many holds, a new one only extends the newest.
+HOLDS_MAX = 50
 
 
 def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
@@ -97,21 +97,29 @@ def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
 def held_backups(backups: Sequence[Backup], now: datetime) -> dict[str, Backup]:
     """Return the ids of the backups that must not be deleted, each with its last outlier.
 
-    The first and the last outlier stay too: they carry the hold. Those in between may be pruned,
-    since each outlier takes over the holds of the one before.
+    The first outlier stays too, and the last one of each hold, which carries it. Others may be
+    pruned.
     """
     outliers = open_outliers(backups, now)
-    held = {each.id: each for each in (*outliers[:1], *outliers[-1:])}
-    return held | {name: each for each in outliers for name in _holds(each)}
+    held = {name: each for each in outliers for name in _holds(each)}
+    return {each.id: each for each in (*outliers[:1], *outliers[-1:], *held.values())} | held
+
+
+def unheld_ids(backups: Sequence[Backup], now: datetime) -> list[str]:
+    """Return the ids of the backups that count towards BACKUPS_MAX, oldest first."""
+    held = held_backups(backups, now)
+    return [each.id for each in backups if each.id not in held]
 
 
 def _to_hold(earlier: Sequence[Backup], at: datetime) -> tuple[str, ...]:
-    """Return what is held already, and the last backup before an outlier that may be good."""
-    inherited = [name for each in open_outliers(earlier, at)[-1:] for name in _holds(each)]
+    """Return the oldest hold, and the last backup before an outlier that may be good."""
+    holds = [_holds(each) for each in open_outliers(earlier, at)] or [()]
     others = [each for each in earlier if not is_outlier(each)]
     good = [each for each in others if not (is_bad(each) or each.missing_disks)]
     last = [each.id for each in (good or others)[-1:]]
-    return tuple(dict.fromkeys((*inherited[: HOLDS_MAX - 1], *last)))
+    if len(set(last).union(*holds)) > HOLDS_MAX:
+        return holds[-1]
+    return tuple(dict.fromkeys((*holds[-1][:1], *last)))
 
 
 def _holds(outlier: Backup) -> tuple[str, ...]:

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level, require_level
-from controlplane.features.backups.anomaly import accepted, held_backups, judged
+from controlplane.features.backups.anomaly import accepted, judged, unheld_ids
 from shared.derived.backup_coverage import is_outlier, open_outliers
 from shared.errors import NotFound, StateConflict
 from shared.journals.backups import RestoreJournal, VerifyJournal
@@ -101,14 +101,12 @@ class AcceptBackup(Struct, frozen=True, kw_only=True, tag="accept_backup"):
 def put_judged(transaction: Transaction, series: BackupSeries, now: datetime | None = None) -> None:
     """Write a series with verdicts on its new backups; ``now`` is as for ``judged``.
 
-    Of more than BACKUPS_MAX, the oldest ones that are not held leave the index.
+    Of more than BACKUPS_MAX that are not held, the oldest ones leave the index.
     """
     new = {each.id for each in series.backups if each.judgement is None}
     if has_level(transaction, REVIEW_LEVEL):
         series = judged(series, now)
-    held = held_backups(series.backups, transaction.now)
-    if now is None and (excess := len(series.backups) - BACKUPS_MAX) > 0:
-        dropped = set([each.id for each in series.backups if each.id not in held][:excess])
+    if now is None and (dropped := set(unheld_ids(series.backups, transaction.now)[:-BACKUPS_MAX])):
         series = replace(series, backups=tuple(b for b in series.backups if b.id not in dropped))
     transaction.put(series)
     for outlier in open_outliers(series.backups, transaction.now)[-1:]:

@@ -19,6 +19,7 @@ from controlplane.commands.tpm import save_for_snapshot
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.backup_claims import backup_blocker, free_vm, reason_to_wait
+from controlplane.features.backups.anomaly import unheld_ids
 from controlplane.features.backups.commands.backup_index import counted_failure, put_judged
 from shared.derived.maintenance import work_ban
 from shared.derived.vm_properties import (
@@ -78,7 +79,7 @@ class RequestBackup(Struct, frozen=True, kw_only=True, tag="request_backup"):
         if why := backup_blocker(vm):
             raise StateConflict(f"cannot back up {vm.name!r}: {why}")
         series = transaction.find(BackupSeries, series_id(vm.id, target.id))
-        if series is not None and len(series.backups) >= BACKUPS_MAX:
+        if series is not None and len(unheld_ids(series.backups, transaction.now)) >= BACKUPS_MAX:
             raise StateConflict(
                 f"{target.name!r} has {BACKUPS_MAX} backups of {vm.name!r}, the maximum: delete "
                 "some, or let the plan keep fewer"

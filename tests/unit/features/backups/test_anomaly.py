@@ -13,6 +13,7 @@ from controlplane.features.backups.anomaly import HOLDS_MAX, accepted, held_back
 from controlplane.features.backups.commands.backup_targets import IndexBackups
 from controlplane.features.backups.retention import surplus
 from controlplane.telemetry.overdue_backups import BackupWatch
+from shared.errors import StateConflict
 from shared.messages.vault import FoundSeries
 from shared.records.backups import (
     BACKUPS_MAX,
@@ -134,7 +135,34 @@ def test_what_a_plan_that_keeps_one_backup_leaves(days: str, left: list[int]) ->
 def test_endless_outliers_hold_the_first_good_backup_and_few_others() -> None:
     series = after("F....." + "X." * 40)
     assert numbers(series)[0] == 5
+    assert numbers(series)[1:] == list(range(55, 86)), "those of the last 30 days"
+
+
+def test_a_hold_after_false_alarms_lasts_its_30_days() -> None:
+    days = "F....." + "X." * 6
+    assert 13 in numbers(after(days + "." * 26))
+    assert 13 not in numbers(after(days + "." * 27))
+
+
+def test_the_limit_of_holds_drops_none() -> None:
+    series = after("F.....")
+    for number, kind in enumerate("X." * (HOLDS_MAX + 10), start=6):
+        series = added(series, backup(number, kind, day(6 + number / 24)), day(6 + number / 24))
+    assert set(range(5, 5 + 2 * HOLDS_MAX, 2)) <= set(numbers(series))
     assert len(series.backups) <= 2 * HOLDS_MAX + 3
+
+
+@pytest.mark.virtual_clock
+async def test_held_backups_do_not_count_towards_the_limit() -> None:
+    world = BackupWorld()
+    await world.back_up()
+    held = after("F.....X").backups
+    usual = tuple(backup(7 + n, ".", day(7)) for n in range(BACKUPS_MAX))
+    world.put(replace(world.series(), backups=held + usual))
+    with pytest.raises(StateConflict, match="the maximum"):
+        world.commit(world.request())
+    world.put(replace(world.series(), backups=held + usual[1:]))
+    world.commit(world.request())
 
 
 def test_hold_lasts_until_each_outlier_is_accepted_and_only_they_join_the_history() -> None:
@@ -172,9 +200,9 @@ def adopt(cell: Cell, backups: list[Backup]) -> BackupSeries:
 async def test_adopted_target_keeps_a_held_backup_beyond_the_limit_of_the_index() -> None:
     cell = Cell()
     await cell.fill()
-    kinds = enumerate("F.....X" + "." * BACKUPS_MAX)
+    kinds = enumerate("F.....X" + "." * (BACKUPS_MAX + 2))
     series = adopt(cell, [backup(n, kind, day((n - 500) / 24)) for n, kind in kinds])
-    assert (numbers(series)[:3], len(series.backups)) == ([5, 6, 9], BACKUPS_MAX)
+    assert (numbers(series)[:3], len(series.backups)) == ([5, 6, 9], BACKUPS_MAX + 2)
 
 
 async def test_held_backups_raise_the_alert_and_are_not_deleted_until_accepted() -> None:
