@@ -129,7 +129,8 @@ class VerifyJournal(Struct, frozen=True, kw_only=True, tag="verify_backup", gc=F
 
 class FetchJournal(Struct, frozen=True, kw_only=True, tag="fetch_copy", gc=False):
     """The job ``work`` of ``vault`` downloads a copy to the directory ``to``, since ``at``. That
-    becomes the backup target with the id ``target`` and this ``name``.
+    becomes the backup target with the id ``target`` and this ``name``, which was on
+    ``former_vault`` if it existed.
     """
 
     work: str
@@ -138,3 +139,4 @@ class FetchJournal(Struct, frozen=True, kw_only=True, tag="fetch_copy", gc=False
     vault: str
     to: str
     at: datetime
+    former_vault: str = ""

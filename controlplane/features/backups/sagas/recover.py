@@ -8,8 +8,10 @@ from __future__ import annotations
 import logging
 from datetime import timedelta
 
-from controlplane.commands.sagas import unchanged
-from controlplane.commands.transaction import Author, Transaction
+from msgspec.structs import replace
+
+from controlplane.commands.sagas import Effect, UpdateJournal, unchanged
+from controlplane.commands.transaction import Author, Command, Transaction
 from controlplane.features.backups.commands.backup_targets import (
     SERIES_INDEXED_AT_ONCE,
     IndexBackups,
@@ -55,21 +57,48 @@ async def _download(context: StepContext) -> Outcome:
     return await poll_again("the vault is downloading")
 
 
+async def _decide(context: StepContext) -> Outcome:
+    """Pass the point of no return: a vault that has been asked to adopt cannot take it back."""
+    known = context.state.find(BackupTarget, _journal(context).target)
+    journal = replace(_journal(context), former_vault="" if known is None else known.vault)
+    return Done(lambda _, operation: replace(operation, saga=journal))
+
+
 async def _adopt(context: StepContext) -> Outcome:
+    """After a refusal the saga goes on, and fails at its end."""
+    try:
+        await _take_over(context)
+    except StepFailed as failed:
+        fault = failed.problem
+        return Done(lambda _, operation: replace(operation, error=fault))
+    return Done(unchanged)
+
+
+def _effect_of(command: Command[str]) -> Effect:
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        command.decide(transaction)
+        return operation
+
+    return effect
+
+
+async def _take_over(context: StepContext) -> None:
     """Adopt the directory. A repetition, also by another leader, has the same result."""
-    journal, submit = _journal(context), context.parts.submit
+    journal = _journal(context)
     known, as_of = context.state.find(BackupTarget, journal.target), context.parts.clock.now()
     command = registration(journal, known, Author(context.operation.by))
 
-    def register(transaction: Transaction, operation: Operation) -> Operation:
-        command.decide(transaction)
-        return operation
+    async def submit(part: Command[str]) -> None:
+        """As a step of the saga, a command acts for the user, and is not held as automatic."""
+        await context.parts.submit(
+            UpdateJournal(operation_id=context.operation.id, step="adopt", effect=_effect_of(part))
+        )
 
     otherwise = (
         f"the download is complete: novacron backup target adopt {journal.name} {journal.to}"
     )
     try:
-        context.rehearse(register)
+        context.rehearse(_effect_of(command))
     except NovacronError as error:
         raise StepFailed(problem(error.code, f"{error}; {otherwise}")) from error
     request = AdoptFetched(work=journal.work, target=journal.target)
@@ -85,13 +114,12 @@ async def _adopt(context: StepContext) -> Outcome:
     for first in range(0, len(every), SERIES_INDEXED_AT_ONCE):
         series = tuple(every.values())[first : first + SERIES_INDEXED_AT_ONCE]
         await submit(IndexBackups(target_id=journal.target, series=series, as_of=as_of))
-    former = None if known is None else context.state.find(Vault, known.vault)
+    former = context.state.find(Vault, journal.former_vault)
     if former is not None and former.id != journal.vault:
         try:
             await context.parts.vaults(former, ForgetTarget(target=journal.target))
         except NovacronError as error:
             log.warning("vault %s has not unregistered %s: %s", former.name, journal.name, error)
-    return Done(unchanged)
 
 
 async def _end_job(context: StepContext) -> Outcome:
@@ -112,7 +140,8 @@ RECOVERING = Saga(
     kind=RECOVER,
     steps=(
         Step(name="download", action=_download, undo=_end_job),
-        Step(name="adopt", action=_adopt, why="an adopted target is complete", no_return=True),
+        Step(name="decide", action=_decide, why="it only writes the journal", no_return=True),
+        Step(name="adopt", action=_adopt, why="it is past the point of no return"),
         Step(name="clean", action=_end_job, why="the undo of download does the same"),
     ),
 )
