@@ -52,8 +52,8 @@ api_key.admin_created api_key.created api_key.deleted api_key.ending api_key.sto
 backup.accepted backup.check_failed backup.damaged backup.deleted backup.exported backup.unusual
 backup.verified
 backup_plan.changed backup_plan.created backup_plan.deleted
-backup_target.adopted backup_target.copy_set backup_target.copy_stopped backup_target.created
-backup_target.deleted backup_target.unusable backup_target.usable
+backup_target.adopted backup_target.copy_lost backup_target.copy_set backup_target.copy_stopped
+backup_target.created backup_target.deleted backup_target.unusable backup_target.usable
 cell.changed cell.created cell.deleted cell.joined cell.left
 cloud.changed cloud.created cloud.deleted
 cluster.backed_up cluster.certificate_failed cluster.certificate_issued cluster.certificate_removed

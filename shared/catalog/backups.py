@@ -32,6 +32,7 @@ ENTRIES = (
     Routine("backup_target.usable", "is usable", console="can be used again"),
     Routine("backup_target.copy_set", "is copied to a bucket"),
     Routine("backup_target.copy_stopped", "is no longer copied to a bucket"),
+    Problem("backup_target.copy_lost", "is no longer copied by its vault", cause="detail"),
     Audited("backup_target", "adopt copy recover stop_copy"),
     Resource("backup-plan", BackupPlan, read=CLUSTER_VIEWERS, write=CLUSTER_OPERATORS),
     Page("/backups", of="backup-plan"),

@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
+from shared.journals.backups import FetchJournal
 from shared.messages.vault import VaultStatus
 from shared.parts.cluster.buckets import CopyState
 from shared.records.backups import BackupTarget, Vault
@@ -19,6 +20,10 @@ PENDING_CHANGE_BYTES = GIB
 UNKNOWN_TARGET = (
     "it is not registered on its vault: adopt it again with its passphrase (novacron backup target "
     "adopt)"
+)
+COPY_LOST = (
+    "its vault no longer has the settings of the copy, which nobody has stopped: set it up again "
+    "(novacron backup target copy)"
 )
 
 
@@ -47,7 +52,22 @@ class NoteVault(Struct, frozen=True, kw_only=True):
                     name=record.name,
                     detail=record.problem,
                 )
+            if isinstance(record, BackupTarget) and _has_lost_copy(transaction, record):
+                transaction.event(
+                    "backup_target.copy_lost",
+                    record.id,
+                    self.by,
+                    name=record.name,
+                    detail=COPY_LOST,
+                )
             transaction.put(record)
+
+
+def _has_lost_copy(transaction: Transaction, target: BackupTarget) -> bool:
+    """A recovery that replaces a target ends its copy on purpose."""
+    if target.copy is not None or transaction.resource(BackupTarget, target.id).copy is None:
+        return False
+    return not any(isinstance(it.saga, FetchJournal) for it in transaction.operations_on(target.id))
 
 
 def noted(

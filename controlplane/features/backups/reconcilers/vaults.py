@@ -75,8 +75,12 @@ class WatchVaults:
             await self._term.applier.submit(MarkOffSite(whole=some))
         self._marked[target.id] = seen
 
+    def _copied(self, vault: Vault) -> set[str]:
+        targets = (stored.record for stored in self._term.state.all_of(BackupTarget))
+        return {target.id for target in targets if target.copy and target.vault == vault.id}
+
     async def _check(self, vault: Vault) -> None:
-        status, problem = None, ""
+        status, problem, copied = None, "", self._copied(vault)
         try:
             answer = await self._term.vaults(vault, ReadStatus())
             status = answer if isinstance(answer, VaultStatus) else None
@@ -86,6 +90,8 @@ class WatchVaults:
             if self._missed_polls[vault.id] < FAILED_POLLS_MAX and not vault.problem:
                 return
             problem = str(error)
+        if status is not None and copied != self._copied(vault):
+            return  # The answer may be older than the start or the end of a copy.
         targets = [stored.record for stored in self._term.state.all_of(BackupTarget)]
         if any(True for _ in noted(vault, targets, status, problem)):
             await self._term.applier.submit(

@@ -11,21 +11,23 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.sagas import CancelOperation
-from controlplane.commands.transaction import Command
+from controlplane.commands.transaction import Command, Transaction
 from controlplane.features.backups.checks import check_backups
-from controlplane.features.backups.commands.copies import RequestRecovery
+from controlplane.features.backups.commands.copies import RecordCopy, RequestRecovery
 from controlplane.features.backups.reconcilers.vaults import FAILED_POLLS_MAX, WatchVaults
 from controlplane.features.backups.sagas.recover import RECOVERING
+from controlplane.features.backups.simulated import SimulatedVault
 from controlplane.telemetry.overdue_backups import BackupWatch
-from shared.errors import MalformedRequest, Unavailable
+from shared.errors import MalformedRequest, StateConflict, Unavailable
 from shared.journals.backups import FetchJournal
-from shared.messages.buckets import BucketKey, FetchCopy, ReadCopy, SetCopy, StopCopy
+from shared.messages.buckets import AdoptFetched, BucketKey, FetchCopy, ReadCopy, SetCopy, StopCopy
 from shared.messages.vault import VaultRequest
 from shared.model import OperationState
 from shared.parts.cluster.buckets import BucketPlace, CheckResult, CopyFinding, Protection
 from shared.records.backups import BackupTarget, Vault
 from shared.records.cluster import Cluster
 from shared.runtime.codec import pack
+from tests.worlds.api.world import BORN
 from tests.worlds.core.archived import TARGET as NIGHTLY
 from tests.worlds.core.archived import VAULT
 from tests.worlds.core.term_parts import term_parts
@@ -176,7 +178,7 @@ async def test_doctor_and_alert_tell_what_endangers_a_copy() -> None:
 
 
 @pytest.mark.parametrize("written", [False, True])
-@pytest.mark.parametrize("step", range(1, 6))
+@pytest.mark.parametrize("step", range(1, 7))
 async def test_a_recovery_survives_the_death_of_its_leader(step: int, written: bool) -> None:
     world = CopyWorld()
     await world.copied()
@@ -204,6 +206,74 @@ async def test_an_earlier_recovery_point_removes_later_backups_from_the_index() 
 
     assert ended.state is OperationState.SUCCEEDED, ended.error
     assert (world.target().url, world.target().copy, world.marks_of()) == ("/new", None, [])
+
+
+async def test_a_recovery_writes_for_its_user_and_not_as_automation() -> None:
+    world = CopyWorld()
+    await world.copied()
+    operation, commit = world.recover(TARGET), world.commit
+    automatic: list[bool] = []
+
+    def as_leader(command: Command[R]) -> R:
+        def decide(transaction: Transaction) -> R:
+            transaction.is_automatic = True
+            result = command.decide(transaction)
+            automatic.append(transaction.is_automatic)
+            return result
+
+        return commit(cast(Any, SimpleNamespace(decide=decide)))
+
+    cast(Any, world).commit = as_leader
+    assert (await world.play(operation)).state is OperationState.SUCCEEDED
+    assert set(automatic) == {False}
+
+
+@pytest.mark.parametrize("refuses", [False, True])
+async def test_adoption_cannot_be_cancelled_but_the_vault_can_refuse_it(refuses: bool) -> None:
+    world = CopyWorld()
+    await world.copied()
+    operation, answer = world.recover(TARGET), world.vault.answer
+
+    def cancelling(request: VaultRequest) -> Any:
+        if isinstance(request, AdoptFetched):
+            with pytest.raises(StateConflict, match="no longer be cancelled"):
+                world.commit(CancelOperation(operation_id=operation, by=USER))
+            if refuses:
+                raise StateConflict("the directory is damaged")
+        return answer(request)
+
+    cast(Any, world.vault).answer = cancelling
+    ended = await world.play(operation)
+    assert ended.state is (OperationState.FAILED if refuses else OperationState.SUCCEEDED)
+    assert (world.target().url != "/new", world.vault.buckets.fetches) == (refuses, {})
+
+
+async def test_a_repeated_adoption_unregisters_the_former_vault() -> None:
+    world = CopyWorld()
+    await world.copied()
+    former = world.all_vaults.at["attic"] = SimulatedVault(world.loop_clock)
+    former.targets[TARGET] = world.target().url
+    world.put(Vault(id="vault-2", name="attic", created_at=BORN, address="attic"))
+    world.put(replace(world.target(), vault="vault-2"))
+    deaths = iter([True])
+    world.dies = lambda *_: world.target().vault == "vault-1" and next(deaths, False)
+
+    assert (await world.play(world.recover(TARGET))).state is OperationState.SUCCEEDED
+    assert (list(deaths), former.targets) == ([], {})
+
+
+@pytest.mark.parametrize("cause", ["nobody", "stop", "recovery"])
+async def test_only_a_copy_that_nobody_has_ended_is_reported_as_lost(cause: str) -> None:
+    world = CopyWorld()
+    await world.copied()
+    world.vault.answer(StopCopy(target=TARGET))
+    if cause == "stop":
+        world.commit(RecordCopy(target_id=TARGET, copy=None, by=USER))
+    elif cause == "recovery":
+        world.recover(TARGET)
+    for _ in range(2):
+        await world.poll()
+    assert world.events().count("backup_target.copy_lost") == (cause == "nobody")
 
 
 async def test_a_cancelled_or_lost_download_adopts_nothing() -> None:

@@ -112,6 +112,7 @@ export const PHRASES = {
   "backup.unusual": ["is unusual", "detail"],
   "backup.verified": ["was verified"],
   "backup_target.adopted": ["was adopted with its backups"],
+  "backup_target.copy_lost": ["is no longer copied by its vault", "detail"],
   "backup_target.copy_set": ["is copied to a bucket"],
   "backup_target.copy_stopped": ["is no longer copied to a bucket"],
   "backup_target.unusable": ["cannot be used", "detail"],
