@@ -366,3 +366,24 @@ def test_fetch_needs_no_cluster(site: Site, tmp_path: Path) -> None:
     listed = run("ls", to)
     assert "file state/a" in listed
     assert "backup-1" not in listed
+
+
+@pytest.mark.long
+def test_a_segment_that_the_target_has_lost_stays_in_the_bucket(site: Site) -> None:
+    site.back_up("backup-1", mib=4)
+    site.copy()
+    site.until_off_site("backup-1")
+    before = site.server.bucket.content()
+    lost = max((site.path / VM).glob("data/*/*"), key=lambda it: it.stat().st_size)
+    site.vault.call(StopCopy(target=site.target), Accepted)
+    site.back_up("backup-2")
+    lost.unlink()
+    site.copy()
+    (problem,) = site.until(lambda it: it.revision).problems
+    assert f"{lost} is lost" in problem
+    assert (site.off_site(), site.server.bucket.content()) == (("backup-1",), before)
+
+    lost.write_bytes(before[str(lost.relative_to(site.path))])
+    site.delete("backup-1")
+    site.until(lambda it: site.off_site() == ("backup-2",) and not it.problems)
+    site.until(lambda _: str(lost.relative_to(site.path)) not in site.server.bucket.content())

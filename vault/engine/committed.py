@@ -6,10 +6,11 @@ import configparser
 import contextlib
 from collections.abc import Iterator
 from pathlib import Path
+from typing import Any
 
 from vault.bucket.port import Committed, Present
 from vault.engine import archives, targets
-from vault.engine.faults import explained
+from vault.engine.faults import Fault, explained
 from vault.engine.repositories import TARGET, Place, deletion_mark, frozen, without_compaction
 
 
@@ -40,9 +41,7 @@ class DirectorySource:
             try:
                 opened = stack.enter_context(frozen(self._place, name))
                 number = opened.repository.get_transaction_id()
-                segments = (
-                    Path(file) for n, file in opened.repository.io.segment_iterator() if n <= number
-                )
+                segments = _segments(opened.repository, number)
                 others = (
                     "config",
                     "README",
@@ -66,6 +65,22 @@ class DirectorySource:
 
     def forget_deletion(self, repository_id: str) -> None:
         deletion_mark(self.path, repository_id).unlink(missing_ok=True)
+
+
+def _segments(repository: Any, last: int) -> list[Path]:
+    """Return the committed segments. Raises Fault if one is lost, which the bucket must keep.
+
+    borg's hints would be quicker to read, but may count a segment that a killed compaction deleted.
+    """
+    found = {n: Path(file) for n, file in repository.io.segment_iterator() if n <= last}
+    if lost := {entry[0] for _, entry in repository.index.iteritems()} - found.keys():
+        raise Fault(
+            "backup_damaged",
+            f"{repository.io.segment_filename(min(lost))} is lost, and backups need it. The bucket "
+            "keeps what it has: get the file from there with novacron-vault fetch --only, before "
+            "any `borg check --repair`",
+        )
+    return list(found.values())
 
 
 def _last_index(path: Path) -> int | None:
