@@ -133,7 +133,7 @@ class VaultService:
             ReadCopy: self.copies.read_copy,
             FetchCopy: self.copies.fetch_copy,
             PollFetch: self.copies.poll_fetch,
-            AdoptFetched: lambda asked: self._adopt_target(self.copies.adoption_of(asked)),
+            AdoptFetched: lambda asked: self._adopt_target(self.copies.adoption_of(asked), True),
             **dict.fromkeys(
                 (ReadHostKey, ListVms, InspectGuests, ShutDownGuest, LockGuest, ReleaseGuest),
                 self.sources.answer,
@@ -201,8 +201,8 @@ class VaultService:
         self.watch.check_now(asked.target)
         return TargetMade(passphrase=passphrase)
 
-    def _adopt_target(self, asked: AdoptTarget) -> TargetAdopted:
-        """Adopt a target; a repeated call waits for the same result."""
+    def _adopt_target(self, asked: AdoptTarget, ends_copy: bool = False) -> TargetAdopted:
+        """Adopt a target; a repeated call waits for the same result. A rescan keeps its copy."""
         known = KnownTarget(
             target=asked.target,
             url=checked_url(asked.url),
@@ -215,8 +215,8 @@ class VaultService:
             adoption = self._adoptions.get(asked)
             if adoption is None:
                 adoption = self._adoptions[asked] = Future()
-                thread = threading.Thread(target=self._adopt, args=(known, adoption), daemon=True)
-                thread.start()
+                arguments = known, adoption, ends_copy
+                threading.Thread(target=self._adopt, args=arguments, daemon=True).start()
         try:
             return adoption.result(ADOPTION_LIMIT_S)
         except NoResultYet:
@@ -225,11 +225,16 @@ class VaultService:
             if adoption.done():
                 self._adoptions.pop(asked, None)
 
-    def _adopt(self, known: KnownTarget, adoption: Future[TargetAdopted]) -> None:
+    def _adopt(self, known: KnownTarget, adoption: Future[TargetAdopted], ends_copy: bool) -> None:
         try:
             found = self._engines.ask({"do": "adopt", **known.access}, limit_s=None)
-            self._targets.put(known)
+            old = self._targets.find(known.target)
+            if ends_copy or old is None or old.access != known.access:
+                self._targets.put(known)
+            else:
+                self._targets.change(known.target, is_used=True)
             self.copies.end_dropped()
+            self._engines.on_change(known.url)
             series = tuple(
                 _series(vm, entries) for vm, entries in found["series"].items() if entries
             )

@@ -233,6 +233,10 @@ def test_ending_a_copy_drops_its_key_its_links_and_its_upload(site: Site, ending
     else:
         again = AdoptTarget(target=site.target, url=str(site.path), passphrase=site.passphrase)
         site.vault.call(again, TargetAdopted)
+        assert site.find() is not None
+        assert site.has_key()
+        moved = shutil.copytree(site.path, site.path.with_suffix(".moved"))
+        site.vault.call(replace(again, url=str(moved)), TargetAdopted)
     assert (site.find(), site.has_key(), (site.path / STAGING).exists()) == (None, False, False)
     deadline_s = time.monotonic() + WORK_LIMIT_S
     while rclones(site):
