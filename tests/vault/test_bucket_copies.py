@@ -391,3 +391,18 @@ def test_a_segment_that_the_target_has_lost_stays_in_the_bucket(site: Site) -> N
     site.delete("backup-1")
     site.until(lambda it: site.off_site() == ("backup-2",) and not it.problems)
     site.until(lambda _: str(lost.relative_to(site.path)) not in site.server.bucket.content())
+
+
+@pytest.mark.long
+def test_damage_is_reported_before_its_repair(site: Site) -> None:
+    site.back_up("backup-1")
+    site.copy()
+    site.until_off_site("backup-1")
+    site.server.bucket.remove(max(it for it in site.server.bucket.content() if f"{VM}/data" in it))
+    site.server.hold()
+    site.copy()
+    site.until(lambda it: it.findings)
+    assert site.off_site() == ()
+    site.server.flowing.set()
+    (finding,) = site.until_off_site("backup-1").findings
+    assert finding.detail.endswith("were uploaded again")

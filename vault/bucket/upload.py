@@ -11,7 +11,7 @@ import copy
 import secrets
 import shutil
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple, TypedDict
@@ -80,7 +80,10 @@ class Round:
         me: Owner,
         now_s: Callable[[], float] = time.time,
         sleep: Callable[[float], None] = time.sleep,
+        on_damage: Callable[[str, dict[str, list[str]]], None] = lambda *_: None,
     ) -> None:
+        """``on_damage`` gets a finding and the backups that are still whole, before any repair."""
+        self._on_damage = on_damage
         self._source, self._bucket, self._seal, self._me = source, bucket, seal, me
         self._now_s, self._sleep = now_s, sleep
         self._staging = source.path / STAGING
@@ -153,6 +156,8 @@ class Round:
         self._damaged = {
             key for key, it in expected if current.get(key) != (it["size"], it["etag"])
         }
+        if self._damaged:
+            self._on_damage(_damage(self._damaged), self._whole_backups())
         return set(current)
 
     def _stage_all(self, options: Options, sequence: int) -> None:
@@ -285,10 +290,7 @@ class Round:
                 self._damaged.add(key)
                 self._again = True
         if repaired:
-            self._findings.append(
-                f"{len(repaired)} objects were deleted or replaced in the bucket, such as "
-                f"{repaired[0]}, and were uploaded again"
-            )
+            self._findings.append(f"{_damage(repaired)}, and were uploaded again")
 
     def _etag_of(self, key: str, versions: list[Stored]) -> str:
         """Return the ETag of the object that a file became, or "" if another has replaced it.
@@ -346,15 +348,20 @@ class Round:
             self._check()
             self._bucket.delete(sorted(keys))
 
-    def _result(self, last: Manifest) -> Result:
+    def _whole_backups(self) -> dict[str, list[str]]:
         broken = {key.partition("/")[0] for key in self._damaged}
         backups: dict[str, list[str]] = {}
+        for known in self._repositories.values():
+            if known["folder"] not in broken:
+                backups.setdefault(known["name"], []).extend(known["backups"])
+        return backups if OWN in backups else {}
+
+    def _result(self, last: Manifest) -> Result:
+        broken = {key.partition("/")[0] for key in self._damaged}
         for known in self._repositories.values():
             name = known["name"]
             if known["folder"] in broken:
                 self._problems.append(f"objects of {name} are missing or replaced in the bucket")
-            else:
-                backups.setdefault(name, []).extend(known["backups"])
             if known["vanished"] or known["differs"]:
                 how = "have vanished from" if known["vanished"] else "differ in"
                 why = "" if known["vanished"] else f" ({known['differs']})"
@@ -366,7 +373,7 @@ class Round:
             manifest=last.head["id"],
             at_s=last.head["at_s"],
             size=last.head["size"],
-            backups=backups if OWN in backups else {},
+            backups=self._whole_backups(),
             sent_bytes=sum(file["size"] for file in self._staged.values()),
             pending_bytes=self._pending_bytes,
             again=self._again,
@@ -386,6 +393,10 @@ def _difference(known: Repository, state: Committed) -> str:
         if name.startswith("data/") and int(name.rpartition("/")[2]) <= known["transaction"]:
             return "it has gone on from an older state than its copy"
     return ""
+
+
+def _damage(keys: Collection[str]) -> str:
+    return f"{len(keys)} objects were deleted or replaced in the bucket, such as {min(keys)}"
 
 
 def _written_again(key: str) -> str:

@@ -9,7 +9,7 @@ import hashlib
 import logging
 import shutil
 import threading
-from collections.abc import Mapping
+from collections.abc import Mapping, Sequence
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
 from typing import Any
@@ -132,6 +132,9 @@ class Schedule:
         counts: list[int | None] = [None]
 
         def report(fields: Mapping[str, Any]) -> None:
+            if "finding" in fields:
+                self._take_damage(fields["finding"], fields["whole"])
+                return
             counts[0] = fields["pending"]
             self.update(pending_bytes=counts[0])
 
@@ -146,6 +149,8 @@ class Schedule:
             self._drop_links()
             if not self._stopped.is_set():
                 log.warning("the copy of %s is postponed: %s", self.known.url, error)
+                if isinstance(error, EngineFault) and error.code == "no_bucket":
+                    self._set_backups({})
                 self.update(
                     problems=(str(error),), pending_bytes=counts[0], findings=self._recent()
                 )
@@ -154,25 +159,43 @@ class Schedule:
         self._store()
         return result
 
+    def _take_damage(self, detail: str, whole: Mapping[str, Sequence[str]]) -> None:
+        """Record what a comparison has found, since the repair may fail."""
+        known, recent = self.outcome.backups.items(), self._recent()
+        self._set_backups({vm: [it for it in ids if it in whole.get(vm, ())] for vm, ids in known})
+        if all(finding.detail != detail for finding in recent):
+            log.warning("the copy of %s is damaged: %s", self.known.url, detail)
+            found = CopyFinding(at=self._clock.now(), detail=detail)
+            self.update(findings=(*recent, found)[-FINDINGS_MAX:])
+        self._store()
+
+    def _set_backups(self, whole: Mapping[str, Sequence[str]], **changes: Any) -> None:
+        backups = {vm: tuple(ids) for vm, ids in sorted(whole.items()) if ids}
+        revision = hashlib.sha256(msgspec.json.encode(backups)).hexdigest()[:16]
+        state = replace(self.outcome.state, revision=revision, **changes)
+        self.outcome = Outcome(state=state, backups=backups)
+
     def _take(self, result: Mapping[str, Any], has_compared: bool) -> None:
         now, state = self._clock.now(), self.outcome.state
         self._forgets_vanished = False
-        backups = {vm: tuple(ids) for vm, ids in sorted(result["backups"].items()) if ids}
         findings = tuple(CopyFinding(at=now, detail=detail) for detail in result["findings"])
         for finding in findings:
             log.warning("the copy of %s was damaged: %s", self.known.url, finding.detail)
+        changes: dict[str, Any] = {}
         if has_compared:
             checks = msgspec.convert(result.get("protection", ()), tuple[Protection, ...])
             stored = result.get("stored_bytes")
-            state = replace(state, compared_at=now, protection=checks, stored_bytes=stored)
-        state = replace(
-            state,
-            revision=hashlib.sha256(msgspec.json.encode(backups)).hexdigest()[:16],
+            changes = {"compared_at": now, "protection": checks, "stored_bytes": stored}
+        # The finding of a repair replaces that of its damage.
+        repaired = {finding.detail.rpartition(", and ")[0] for finding in findings}
+        earlier = tuple(finding for finding in self._recent() if finding.detail not in repaired)
+        self._set_backups(
+            result["backups"],
             manifest_at=datetime.fromtimestamp(result["at_s"], UTC),
             problems=tuple(result["problems"]),
-            findings=(self._recent() + findings)[-FINDINGS_MAX:],
+            findings=(earlier + findings)[-FINDINGS_MAX:],
+            **changes,
         )
-        self.outcome = Outcome(state=state, backups=backups)
 
     def _recent(self) -> tuple[CopyFinding, ...]:
         since = self._clock.now() - FINDINGS_KEPT

@@ -64,11 +64,18 @@ def _claim(order: ClaimOrder, source: DirectorySource, seal: Seal, me: Owner) ->
 def _upload(
     order: UploadOrder, source: DirectorySource, seal: Seal, me: Owner, send: Send
 ) -> Mapping[str, Any]:
-    sent, ended = 0, threading.Event()
+    sent, ended, sending = 0, threading.Event(), threading.Lock()
+
+    def report(**fields: object) -> None:
+        with sending:
+            send({"event": "progress", **fields})
+
+    def on_damage(finding: str, whole: dict[str, list[str]]) -> None:
+        report(finding=finding, whole=whole)
 
     def count() -> None:
         pending = _pending(source, seal, order["bucket"]["url"])
-        send({"event": "progress", "pending": pending and max(1, pending - sent)})
+        report(pending=pending and max(1, pending - sent))
 
     def recount() -> None:
         while not ended.wait(RECOUNT_PERIOD_S):
@@ -88,7 +95,8 @@ def _upload(
         time.sleep(order["delay_s"])
         bucket = S3Bucket(**order["bucket"])
         options = Options(order["compares"], order["forgets_vanished"])
-        result: dict[str, Any] = {**Round(source, bucket, seal, me).run(options, progress)}
+        work = Round(source, bucket, seal, me, on_damage=on_damage)
+        result: dict[str, Any] = {**work.run(options, progress)}
     finally:
         ended.set()
         counting.join()

@@ -59,7 +59,8 @@ class World(SystemClock):
     def boottime_s(self) -> float:
         return 0.0
 
-    def start(self, order: dict[str, Any], _report: object) -> PlayedEngine:
+    def start(self, order: dict[str, Any], report: Any) -> PlayedEngine:
+        self.report = report
         engine = PlayedEngine(order)
         if order["do"] == "claim":
             engine.end(protection=[], pending=0)
@@ -130,3 +131,22 @@ def test_a_target_file_of_0_7_has_no_copy(tmp_path: Path) -> None:
 def test_doctor_names_a_missing_rclone(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     monkeypatch.setenv("PATH", str(tmp_path))
     assert "apt install rclone" in repr(doctor.rclone())
+
+
+def test_damage_outlasts_a_repair_that_fails(world: World, tmp_path: Path) -> None:
+    def stored() -> schedule.Outcome:
+        return schedule._restored(tmp_path / "copies/target-1.json", settings)
+
+    world.copies.set_copy(SET)
+    settings: Any = world.targets.get("target-1").copy
+    engine = world.after(world.next(), backups={"vm-a": ["a1"], "vm-b": ["b1"]})
+    revisions = {stored().state.revision}
+    for code, whole in (("bucket_full", {"vm-b": ("b1",)}), ("no_bucket", {})):
+        world.report({"finding": "damage", "whole": {"vm-b": ["b1"]}})
+        assert stored().backups == {"vm-b": ("b1",)}
+        world.on_change(world.url)
+        engine.result.set_exception(EngineFault(code, code))
+        engine = world.next()
+        assert (stored().backups, len(stored().state.findings)) == (whole, 1)
+        revisions.add(stored().state.revision)
+    assert len(revisions) == 3
