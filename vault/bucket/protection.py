@@ -8,13 +8,18 @@ from xml.etree import ElementTree as ET
 
 from vault.bucket.client import Refused
 from vault.bucket.s3 import ARCHIVES, S3Bucket
+from vault.engine.faults import Fault
 
 PASSED, FAILED, UNKNOWN = "passed", "failed", "unknown"
 
 
-def check(bucket: S3Bucket, min_age_days: int) -> list[dict[str, str]]:
-    """Return each ``check`` with its ``verdict`` and ``detail``. Raises Fault for bad input."""
-    next(bucket.objects(), None)  # A key that may do nothing at all must not pass.
+def check(bucket: S3Bucket, min_age_days: int, *, is_in_use: bool = False) -> list[dict[str, str]]:
+    """Return each ``check`` with its ``verdict`` and ``detail``.
+
+    Raises Fault for bad input, or without an answer, unless a round has just used the bucket.
+    """
+    if not is_in_use:
+        next(bucket.objects(), None)  # A key that may do nothing at all must not pass.
     checks: dict[str, Callable[[], tuple[str, str]]] = {
         "versioning": lambda: _versioning(bucket),
         "version_deletion": lambda: _version_deletion(bucket),
@@ -27,6 +32,10 @@ def check(bucket: S3Bucket, min_age_days: int) -> list[dict[str, str]]:
         except Refused as refused:
             answer = refused.reason or refused.status
             verdict, detail = UNKNOWN, f"the server answers {answer}: check this at the provider"
+        except Fault as fault:
+            if not is_in_use:
+                raise
+            verdict, detail = UNKNOWN, fault.detail
         results.append({"check": name, "verdict": verdict, "detail": detail})
     return results
 

@@ -19,7 +19,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shared.errors import NovacronError
-from shared.parts.cluster.buckets import CopyFinding, CopyState, Protection
+from shared.parts.cluster.buckets import CheckResult, CopyFinding, CopyState, Protection
 from shared.runtime import durable_files
 from shared.runtime.clock import Clock
 from vault.bucket.manifest import STAGING
@@ -184,6 +184,11 @@ class Schedule:
         changes: dict[str, Any] = {}
         if has_compared:
             checks = msgspec.convert(result.get("protection", ()), tuple[Protection, ...])
+            failed = {it.check: it for it in state.protection if it.verdict is CheckResult.FAILED}
+            checks = tuple(
+                failed.get(it.check, it) if it.verdict is CheckResult.UNKNOWN else it
+                for it in checks
+            )
             stored = result.get("stored_bytes")
             changes = {"compared_at": now, "protection": checks, "stored_bytes": stored}
         # The finding of a repair replaces that of its damage.

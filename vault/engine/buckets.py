@@ -105,8 +105,9 @@ def _upload(
     result["backups"].pop(TARGET, None)
     result["manifest_bytes"] = (source.path / MANIFEST).stat().st_size
     if order["inspects"]:
-        with contextlib.suppress(Fault):  # The round counts without these.
-            result["protection"] = protection.check(bucket, math.ceil(order["min_age_days"]))
+        days = math.ceil(order["min_age_days"])
+        result["protection"] = protection.check(bucket, days, is_in_use=True)
+        with contextlib.suppress(Fault):  # The round counts without it.
             result["stored_bytes"] = bucket.stored_bytes()
     return result
 

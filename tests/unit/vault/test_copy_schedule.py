@@ -8,6 +8,7 @@ from datetime import datetime, timedelta
 from pathlib import Path
 from queue import Queue
 from typing import Any
+from unittest import mock
 
 import pytest
 
@@ -17,8 +18,10 @@ from shared.messages.vault import TargetState
 from shared.parts.cluster.buckets import BucketPlace
 from shared.runtime.clock import SystemClock
 from vault import doctor
+from vault.bucket import protection
 from vault.copies import schedule
 from vault.copies.calls import Copies
+from vault.engine.faults import Fault
 from vault.faults import EngineFault
 from vault.target_files import KnownTarget, TargetFiles
 
@@ -150,3 +153,17 @@ def test_damage_outlasts_a_repair_that_fails(world: World, tmp_path: Path) -> No
         assert (stored().backups, len(stored().state.findings)) == (whole, 1)
         revisions.add(stored().state.revision)
     assert len(revisions) == 3
+
+
+def test_a_check_without_an_answer_is_unknown_unless_it_has_failed(world: World) -> None:
+    bucket = mock.Mock()
+    bucket.client.document.side_effect = bucket.client.send.side_effect = Fault("unreachable", "")
+    world.copies.set_copy(SET)
+    first = world.next()
+    earlier = {"versioning": "failed", "lifecycle": "passed"}
+    second = world.after(first, protection=[{"check": k, "verdict": v} for k, v in earlier.items()])
+    world.shift = timedelta(hours=25)
+    world.after(world.after(second), protection=protection.check(bucket, 7, is_in_use=True))
+    state = world.copies.with_copy(TargetState(target="target-1", url=world.url)).copy
+    assert state is not None
+    assert [it.verdict.value for it in state.protection] == ["failed", "unknown", "unknown"]
