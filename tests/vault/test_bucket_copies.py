@@ -54,6 +54,7 @@ from tests.vault.saving import DISK_MIB, VM, order, restored, save
 from tests.vault.vault_process import WORK_LIMIT_S, VaultProcess
 from tests.worlds.vault.bucket_server import BucketServer, bucket_server
 from vault.bucket.manifest import STAGING
+from vault.engines import PYTHON
 
 KEY = BucketKey(access_key_id="the-id", secret_access_key="the/secret+key")
 NUMBERS = itertools.count(100)
@@ -406,3 +407,24 @@ def test_damage_is_reported_before_its_repair(site: Site) -> None:
     site.server.flowing.set()
     (finding,) = site.until_off_site("backup-1").findings
     assert finding.detail.endswith("were uploaded again")
+
+
+@pytest.mark.long
+def test_lost_and_found_of_root_is_in_nobodys_way(tmp_path: Path) -> None:
+    program = """if True:
+        import os, pathlib, sys
+        sys.path.append(sys.argv[1])
+        from vault.bucket import download
+        from vault.engine import buckets
+        here = pathlib.Path()
+        os.seteuid(os.geteuid() or 65534)
+        for _ in range(2):
+            download.check_place(here, 1)
+            download._resume(here, {})
+        os.mkdir("novacron")
+        (here / "novacron/config").write_text("[repository]\\nid = 1")
+        assert buckets._pending(buckets.DirectorySource(buckets.Place(".")), None, "") == 0
+    """
+    tmp_path.chmod(0o777)
+    (tmp_path / "lost+found").mkdir(mode=0)
+    subprocess.run((PYTHON, "-I", "-c", program, ROOT), cwd=tmp_path, check=True)

@@ -100,7 +100,9 @@ def vms(place: Place) -> list[str]:
     if place.is_remote:
         with reading(place, TARGET) as opened:
             return [name for kind, name in _names(opened) if kind == _VM]
-    directories = (each for each in Path(place.url).iterdir() if (each / "config").is_file())
+    # Only root may look into lost+found.
+    entries = (path for path in Path(place.url).iterdir() if path.name not in IGNORED)
+    directories = (path for path in entries if (path / "config").is_file())
     names = sorted(directory.name for directory in directories if directory.name != TARGET)
     return [name for name in names if not name.startswith(DELETED_PREFIX)]
 
