@@ -55,6 +55,7 @@ class Repository(TypedDict):
 class Head(TypedDict):
     """``id`` is random, and ``copy`` is the id of the first manifest. ``sequence`` rises by one
     with each manifest, whoever writes it. ``after_s`` is the server's time of the one before.
+    ``url`` is the bucket's ``address``.
     """
 
     format: int

@@ -93,7 +93,7 @@ def standing(bucket: Bucket, seal: Seal, target: Path) -> Standing:
     ours = [
         manifest
         for manifest in (intent, written)
-        if manifest and (manifest.head["url"] == bucket.url or manifest.head["id"] == theirs)
+        if manifest and (manifest.head["url"] == bucket.address or manifest.head["id"] == theirs)
     ]
     if newest is not None and not any(manifest.head["id"] == theirs for manifest in ours):
         head = ours[-1].head if ours else None

@@ -26,6 +26,10 @@ class Place(NamedTuple):
     path: str
     is_secure: bool
 
+    @property
+    def address(self) -> str:
+        return f"{'https' if self.is_secure else 'http'}://{self.host}{self.path}{self.prefix}"
+
 
 def place_of(url: str, endpoint: str, region: str) -> Place:
     """Raises Fault with every error. It quotes no input, which may hold a key by mistake."""

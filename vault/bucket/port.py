@@ -31,6 +31,11 @@ class Bucket(Protocol):
         """``s3://BUCKET/PREFIX``."""
         ...
 
+    @property
+    def address(self) -> str:
+        """The prefix's URL at its server: two servers may have buckets of one name."""
+        ...
+
     def objects(self, prefix: str = "") -> Iterator[Stored]:
         """Yield the current objects whose keys begin with ``prefix``."""
         ...

@@ -55,6 +55,10 @@ class S3Bucket:
     def url(self) -> str:
         return self.place.url
 
+    @property
+    def address(self) -> str:
+        return self.place.address
+
     def objects(self, prefix: str = "") -> Iterator[Stored]:
         markers = {"continuation-token": "NextContinuationToken"}
         return self._list(prefix, {"list-type": "2"}, "Contents", markers)

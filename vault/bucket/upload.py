@@ -147,7 +147,7 @@ class Round:
         ):
             self._findings.append(_written_again(MANIFEST))
             return False
-        return (last.head["url"], last.head["writer"]) == (self._bucket.url, self._me["vault"])
+        return (last.head["url"], last.head["writer"]) == (self._bucket.address, self._me["vault"])
 
     def _compare(self) -> set[str]:
         """Find the damaged objects, and return the keys of all."""
@@ -316,7 +316,7 @@ class Round:
             "copy": name if last is None else last.head["copy"],
             "sequence": 1 if last is None else last.head["sequence"] + 1,
             "after_s": 0 if newest is None else newest.stored.at_s,
-            "url": self._bucket.url,
+            "url": self._bucket.address,
             "at_s": self._now_s(),
             "writer": self._me["vault"],
         }

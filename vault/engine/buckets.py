@@ -14,6 +14,7 @@ from typing import Any
 
 from vault.bucket import download, ownership, protection
 from vault.bucket.manifest import MANIFEST, OWNER, Head, Owner, Seal, objects_of
+from vault.bucket.place import place_of
 from vault.bucket.port import Stored
 from vault.bucket.s3 import S3Bucket
 from vault.bucket.upload import Options, Round
@@ -58,13 +59,15 @@ def _claim(order: ClaimOrder, source: DirectorySource, seal: Seal, me: Owner) ->
                 "the bucket up as in docs/off-site.md, or use --allow-unprotected",
             )
         bucket.write(OWNER, seal.owner(me))
-    return {"protection": checks, "pending": _pending(source, seal, bucket.url)}
+    return {"protection": checks, "pending": _pending(source, seal, bucket.address)}
 
 
 def _upload(
     order: UploadOrder, source: DirectorySource, seal: Seal, me: Owner, send: Send
 ) -> Mapping[str, Any]:
     sent, ended, sending = 0, threading.Event(), threading.Lock()
+    access = order["bucket"]
+    address = place_of(access["url"], access["endpoint"], access["region"]).address
 
     def report(**fields: object) -> None:
         with sending:
@@ -74,7 +77,7 @@ def _upload(
         report(finding=finding, whole=whole)
 
     def count() -> None:
-        pending = _pending(source, seal, order["bucket"]["url"])
+        pending = _pending(source, seal, address)
         report(pending=pending and max(1, pending - sent))
 
     def recount() -> None:

@@ -36,13 +36,17 @@ class MemoryBucket:
     def __init__(
         self, url: str = "s3://acme/main", *, is_versioned: bool = True, seed: int = 0
     ) -> None:
-        self.url, self.is_versioned = url, is_versioned
+        self.url, self.endpoint, self.is_versioned = url, "", is_versioned
         self.now_s = 1_800_000_000.0
         # The versions of each key, the oldest first.
         self.history: dict[str, list[Version]] = {}
         self.steps: list[str] = []
         self.on_step: Callable[[str], None] = lambda step: None
         self._random, self._ids = random.Random(seed), itertools.count(1)
+
+    @property
+    def address(self) -> str:
+        return self.endpoint + self.url
 
     def kill_at(self, step: int | str) -> None:
         """Raise Killed once: after so many further steps, or at one that begins with a text."""

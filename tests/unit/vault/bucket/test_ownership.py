@@ -122,3 +122,18 @@ def test_an_older_target_uploads_nothing(
 
     assert refusal(older) == refusal(older, "vault-a") == "target_older"
     assert refusal(target) == ""
+
+
+@pytest.mark.parametrize("is_same_bucket", [True, False])
+def test_another_endpoint_continues_only_the_same_bucket(
+    target: Target, tmp_path: Path, is_same_bucket: bool
+) -> None:
+    backups = recover(target.bucket, tmp_path / "new")
+    new = Target(tmp_path / "new", target.bucket if is_same_bucket else MemoryBucket())
+    new.bucket.endpoint = "other"
+    new.claim()
+
+    result = new.copy()
+
+    assert (result["sent_bytes"] == 0, result["findings"]) == (is_same_bucket, [])
+    assert returned(new.bucket) == backups
