@@ -428,3 +428,18 @@ def test_lost_and_found_of_root_is_in_nobodys_way(tmp_path: Path) -> None:
     tmp_path.chmod(0o777)
     (tmp_path / "lost+found").mkdir(mode=0)
     subprocess.run((PYTHON, "-I", "-c", program, ROOT), cwd=tmp_path, check=True)
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("files", "reason"), [("data/*/*", "Is a directory"), ("config", "read")])
+def test_an_unreadable_repository_is_a_problem(site: Site, files: str, reason: str) -> None:
+    site.back_up("backup-1")
+    for path in (site.path / VM).glob(files):
+        path.write_bytes(b"")
+        if path.name != "config":
+            path.unlink()
+            path.mkdir()
+    site.copy()
+    (problem,) = site.until(lambda it: it.revision).problems
+    assert problem.startswith(f"{VM} is not copied")
+    assert reason in problem

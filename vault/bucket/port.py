@@ -81,7 +81,7 @@ class Committed(NamedTuple):
 
 
 class Present(NamedTuple):
-    """A repository in the target; ``transaction`` is None while it has no index."""
+    """A repository. ``id`` is empty if unreadable; ``transaction`` is None without an index."""
 
     name: str
     id: str
@@ -101,7 +101,10 @@ class Source(Protocol):
     def repositories(self) -> list[Present]: ...
 
     def committed(self, name: str) -> AbstractContextManager[Committed]:
-        """Keep writers from committing, so that the files can be linked. Raises Fault."""
+        """Keep writers from committing, so that the files can be linked.
+
+        Raises Fault: ``unavailable`` only for a repository that is busy.
+        """
         ...
 
     def without_compaction(self, name: str) -> AbstractContextManager[None]:

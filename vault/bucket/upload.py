@@ -179,7 +179,7 @@ class Round:
                     self._stage(found, None, free)
             except Fault as fault:
                 self._behind.add(found.name)
-                self._again |= fault.code == "unavailable"
+                self._again |= fault.code in ("unavailable", "unreadable")
                 if fault.code != "unavailable":
                     self._problems.append(f"{found.name} is not copied: {fault.detail}")
         if not any(known["name"] == OWN for known in self._repositories.values()):
@@ -193,7 +193,9 @@ class Round:
         names = {key: known["name"] for key, known in self._repositories.items()}
         present: dict[str, Present] = {}
         for found in sorted(listed, key=lambda it: (it.name != names.get(it.id), len(it.name))):
-            if found.id in present or not is_repository_name(found.name):
+            if not found.id:
+                self._problems.append(f"{found.name} is not copied: its config cannot be read")
+            elif found.id in present or not is_repository_name(found.name):
                 self._problems.append(
                     f"{found.name} is not copied: this vault has not made it. Move it out of the "
                     "target"

@@ -11,7 +11,14 @@ from typing import Any
 from vault.bucket.port import Committed, Present
 from vault.engine import archives, targets
 from vault.engine.faults import Fault, explained
-from vault.engine.repositories import TARGET, Place, deletion_mark, frozen, without_compaction
+from vault.engine.repositories import (
+    TARGET,
+    Place,
+    deletion_mark,
+    frozen,
+    is_being_created,
+    without_compaction,
+)
 
 
 class DirectorySource:
@@ -27,11 +34,13 @@ class DirectorySource:
         for name in (TARGET, *targets.vms(self._place)):
             config = configparser.ConfigParser(interpolation=None)
             # One without a readable id counts as vanished, and so stays in the bucket.
-            with contextlib.suppress(configparser.Error, KeyError, UnicodeError):
+            try:
                 config.read(self.path / name / "config")
                 found.append(
                     Present(name, config["repository"]["id"], _last_index(self.path / name))
                 )
+            except (configparser.Error, KeyError, UnicodeError):
+                found.append(Present(name, "", None))
         return found
 
     @contextlib.contextmanager
@@ -53,7 +62,13 @@ class DirectorySource:
                 )
                 nonce = (path / "nonce").read_text() if (path / "nonce").exists() else ""
             except Exception as error:
-                raise explained(error, str(path)) from error
+                fault = explained(error, str(path))
+                # ``frozen`` raises Fault only for a lock that it has waited for.
+                if fault.code == "unavailable" and fault is not error:
+                    fault = Fault("unreadable", fault.detail)
+                if is_being_created(str(path)):
+                    fault = Fault("unavailable", fault.detail)
+                raise fault from error
             backups = tuple(sorted(set(opened.manifest.archives) - {archives.UNFINISHED}))
             yield Committed(path, number, files, nonce, backups)
 

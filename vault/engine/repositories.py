@@ -301,6 +301,10 @@ def drop_unfinished(url: str) -> bool:
         return _destroy(url, repository)
 
 
+def is_being_created(url: str) -> bool:
+    return _creation_mark(url).exists()
+
+
 def _creation_mark(url: str) -> Path:
     return settings.home / "created" / _file_name(url)
 
