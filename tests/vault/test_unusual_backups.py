@@ -1,4 +1,4 @@
-"""What a guest does to an ext4 disk, backed up through a real vault, and the verdict on it.
+"""Changes an ext4 disk as a guest does, and judges its backups through a real vault.
 
 With ``-s``, this prints the figures of "Unusual backups" in ``docs/backup.md``. Each change starts
 from the same disk, which has had six ordinary days.

@@ -21,10 +21,10 @@ HISTORY_MIN, HISTORY_MAX = 5, 21
 READ_FACTOR, ADDED_FACTOR = 3, 5
 ADDED_MIN_BYTES = 32 * MIB
 # Its density, the part of what was read that the target keeps, is above the VM's median, and above
-# that of a database with random keys (0.66).
+# that of a database with random keys (up to 0.69).
 DENSITY_RISE, DENSITY_MIN = 0.1, 0.75
-# Files that are encrypted in place share chunks with intact ones: a third gives only 0.60, against
-# 0.52 for a package upgrade. But they are spread over more than half of the VM's data.
+# Files that are encrypted in place share chunks with intact ones: a third gives only 0.61, against
+# 0.53 for a package upgrade. But they are spread over more than half of the VM's data.
 SPREAD_DENSITY_MIN = 0.57
 INCOMPRESSIBLE = 0.8
 # A longer gap allows more changes, but a VM that was off for months has made none.

@@ -119,7 +119,7 @@ def test_verdict(history: list[Increment], new: Increment, verdict: Verdict) -> 
         ("F....X", [5]),  # little history
         ("F.....F", [6]),
         ("F.....N", [6]),
-        ("F.....XXX.", [5, 6, 8, 9]),
+        ("F....." + "X" * 3 + ".", [5, 6, 8, 9]),
         ("F.....X..X.", [5, 6, 8, 9, 10]),
         ("F.....XF..", [5, 6, 9]),  # after a restore over the VM
         ("F.....bmX", [5, 8]),
