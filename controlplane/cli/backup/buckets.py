@@ -96,6 +96,7 @@ def bucket_body(url: str, options: dict[str, Any], *required: str) -> dict[str, 
 @pass_invocation
 def copy_target(
     invocation: Invocation,
+    /,
     name: str,
     url: str | None,
     stop: bool,
@@ -193,8 +194,10 @@ def _post(invocation: Invocation, path: str, body: dict[str, Any], dry_run: bool
         return invocation.client.post(path, body, query, extra_timeout_s=BUCKET_TIMEOUT_S)
 
 
-def _as_option(at: datetime) -> str:
+def _as_option(at: datetime | None) -> str:
     """Return a time that ``--at`` takes, rounded up so that it includes this moment."""
+    if at is None:
+        return out.NOTHING
     return f"{at.astimezone(UTC) + timedelta(microseconds=999_999):%Y-%m-%dT%H:%M:%SZ}"
 
 

@@ -108,6 +108,7 @@ def create_target(
 @pass_invocation
 def adopt_target(
     invocation: Invocation,
+    /,
     name: str,
     url: str,
     passphrase_file: str | None,
