@@ -7,8 +7,8 @@ from collections.abc import Callable
 from xml.etree import ElementTree as ET
 
 from vault.bucket.client import Refused
+from vault.bucket.fault import Fault
 from vault.bucket.s3 import ARCHIVES, S3Bucket
-from vault.engine.faults import Fault
 
 PASSED, FAILED, UNKNOWN = "passed", "failed", "unknown"
 
