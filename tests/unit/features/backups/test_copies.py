@@ -221,7 +221,7 @@ async def test_a_recovery_writes_for_its_user_and_not_as_automation() -> None:
             automatic.append(transaction.is_automatic)
             return result
 
-        return commit(cast(Any, SimpleNamespace(decide=decide)))
+        return commit(cast("Command[R]", SimpleNamespace(decide=decide)))
 
     cast(Any, world).commit = as_leader
     assert (await world.play(operation)).state is OperationState.SUCCEEDED
