@@ -123,7 +123,7 @@ class HealthFigures:
         rows["novacron_certificate_end_timestamp_seconds"] = await self._certificates()
         rows["novacron_api_key_ending"] = self._key_ends(now)
         rows["novacron_vms_without_backup"] = dict(await self._backups.measure(now))
-        rows["novacron_unusual_backup_added_mebibytes"] = dict(self._backups.unusual)
+        rows["novacron_unusual_backup_mebibytes"] = dict(self._backups.unusual)
         rows["novacron_backups_not_copied"] = dict(self._backups.measure_copies(now))
         rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.measure(now))
         rows["novacron_import_old_guest_runs"] = {

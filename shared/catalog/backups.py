@@ -55,11 +55,11 @@ ENTRIES = (
     Routine("volume.restored", "was restored", console="was restored from a backup"),
     Audited("vm", "backup restore"),
     Audited("volume", "restore"),
-    Figure("novacron_unusual_backup_added_mebibytes", _OUTLIER,
+    Figure("novacron_unusual_backup_mebibytes", _OUTLIER,
            "Data added by a VM's first unusual backup in a target, until it is accepted."),
     AlertRule(
         name="backup_anomaly",
-        figure="novacron_unusual_backup_added_mebibytes",
+        figure="novacron_unusual_backup_mebibytes",
         by=_OUTLIER,
         summary="Unusual backup {backup} of VM {vm_name}: {read_mib} MiB read, {value} MiB added "
         "(usually {usual_mib})",

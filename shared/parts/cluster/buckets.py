@@ -40,7 +40,7 @@ class CopyState(Struct, frozen=True, kw_only=True, gc=False):
     """The copy was set up at ``since``. ``revision`` changes with the backups that are whole in it.
 
     ``stored_bytes`` include old versions, as of ``compared_at``. ``problems`` last until somebody
-    acts, or the next upload succeeds; ``findings`` are recent damage that was repaired.
+    acts, or the next upload succeeds; ``findings`` are recent damage in the bucket.
     """
 
     place: BucketPlace

@@ -64,8 +64,8 @@ groups:
         expr: max(last_over_time(novacron_restore_awaits_review[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:clock_in_doubt
         expr: max(last_over_time(novacron_clock_in_doubt[3m]) and on (instance) novacron:trusted_replica)
-      - record: novacron:unusual_backup_added_mebibytes
-        expr: max by (vm_name, backup, read_mib, usual_mib) (last_over_time(novacron_unusual_backup_added_mebibytes[3m]) and on (instance) novacron:trusted_replica)
+      - record: novacron:unusual_backup_mebibytes
+        expr: max by (vm_name, backup, read_mib, usual_mib) (last_over_time(novacron_unusual_backup_mebibytes[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:vms_without_backup
         expr: max by (plan) (last_over_time(novacron_vms_without_backup[3m]) and on (instance) novacron:trusted_replica)
       - record: novacron:backups_not_copied
@@ -377,7 +377,7 @@ groups:
           summary: "The leader's clock may be wrong, so schedules, expiry and retention are on hold"
           runbook_url: docs/runbooks/clock-in-doubt.md
       - alert: NovaCronBackupAnomaly
-        expr: novacron:unusual_backup_added_mebibytes > 0
+        expr: novacron:unusual_backup_mebibytes > 0
         labels:
           severity: warning
         annotations:

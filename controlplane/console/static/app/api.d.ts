@@ -2037,7 +2037,7 @@ export interface CopyFinding {
 /**
  * The copy was set up at `since`. `revision` changes with the backups that are whole in it.
  * `stored_bytes` include old versions, as of `compared_at`. `problems` last until somebody acts,
- * or the next upload succeeds; `findings` are recent damage that was repaired.
+ * or the next upload succeeds; `findings` are recent damage in the bucket.
  */
 export interface CopyState {
   place: BucketPlace;
