@@ -6,7 +6,8 @@ with `rclone copy` of the same directory with rclone's defaults. Each gets an em
 ``backup``: a full backup of another VM to the same target while that upload runs, compared with one
 without it. The same during the bare `rclone copy` shows what the server's own work costs.
 
-``sent``: by how much the bucket grows, with all versions, after 5 % of the disk have changed.
+``sent``: by how much the bucket grows, with all versions, after 5 % of the disk have changed;
+``growth`` is that of the repository itself.
 """
 
 from __future__ import annotations
@@ -62,7 +63,15 @@ def run() -> list[BenchResult]:
 
 
 def _uploads(rig: _Rig) -> Iterator[BenchResult]:
-    pairs = [(rig.upload_s(), rig.bare_upload_s()) for _ in range(REPEATS)]
+    pairs, vault_s, server_s = [], [], []
+    for _ in range(REPEATS):
+        before_s = _cpu_s(rig.site.vault.pid), _cpu_s(rig.gateway.ceph.pid)
+        own_s = rig.upload_s()
+        vault_s.append(_cpu_s(rig.site.vault.pid) - before_s[0])
+        server_s.append(_cpu_s(rig.gateway.ceph.pid) - before_s[1])
+        pairs.append((own_s, rig.bare_upload_s()))
+    yield figure("bucket.upload.cpu.vault", statistics.median(vault_s), "s")
+    yield figure("bucket.upload.cpu.server", statistics.median(server_s), "s")
     yield figure("bucket.upload", statistics.median(own for own, _ in pairs), "s")
     yield figure("bucket.upload.rclone", statistics.median(bare for _, bare in pairs), "s")
     ratio = statistics.median(own / bare for own, bare in pairs)
@@ -106,12 +115,19 @@ def _increments(rig: _Rig) -> Iterator[BenchResult]:
         site.until_off_site(*backups, limit_s=LIMIT_S)
         percent = 100 * (bucket.stored_bytes() - stored) / size
         yield at_most(f"bucket.sent.{name}", percent, "%", SENT_PERCENT_MAX)
+        yield figure(f"bucket.growth.{name}", 100 * (rig.repository_bytes() / size - 1), "%")
     stored, size = bucket.stored_bytes(), rig.repository_bytes()
     site.vault.call(DeleteBackups(target=TARGET, vm=VM, backups=(*backups[:-1],)), BackupsDeleted)
     rig.until_idle()
     rig.back_up("backup-unchanged", base=backups[-1])  # Its round follows the compaction.
     site.until_off_site(backups[-1], "backup-unchanged", limit_s=LIMIT_S)
     yield figure("bucket.sent.after_deletion", 100 * (bucket.stored_bytes() - stored) / size, "%")
+
+
+def _cpu_s(pid: int) -> float:
+    """Return the CPU time of a process and its descendants, also of those that have ended."""
+    root = psutil.Process(pid)
+    return float(sum(sum(it.cpu_times()[:4]) for it in (root, *root.children(recursive=True))))
 
 
 class _Rig:
@@ -148,6 +164,7 @@ class _Rig:
             time.sleep(POLL_S)
         took_s = time.monotonic() - began_s
         self.site.vault.call(StopCopy(target=TARGET), Accepted)
+        self.until_idle()
         return took_s
 
     def bare_upload_s(self) -> float:
