@@ -269,7 +269,7 @@ def test_the_vaults_own_key_destroys_nothing(story: Story) -> None:
 
     # The vault notices the damage, and repairs it.
     story.vault.start()
-    wait_until(lambda: bool(story.site.state().findings), "a finding")
+    wait_until(lambda: "uploaded again" in str(story.site.state().findings), "the repair")
     story.assert_has(with_rclone(story, ":s3:"), "backup-1", "backup-2")
 
 
