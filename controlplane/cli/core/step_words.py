@@ -68,6 +68,7 @@ _WORDS = {
     "backup.export transfer": "sending disks",
     "backup.verify look": "waiting for the test VM to boot",
     "backup_target.recover adopt": "reading the backups",
+    "backup_target.recover decide": "checking the target",
     "backup_target.recover download": "downloading from the bucket",
     "image.capture clean": "cleaning the temporary clone",
     "image.capture open": "opening disks",
