@@ -158,7 +158,7 @@ class Engines:
         """
         with self._lock:
             # A target has one upload at most, which takes no backup's place.
-            if sum(each.order["do"] != "upload" for each in self._running) >= ENGINES_MAX:
+            if sum(other.order["do"] != "upload" for other in self._running) >= ENGINES_MAX:
                 raise Overloaded(f"the vault is already running {ENGINES_MAX} jobs: retry later")
             repository = _repository(order)
             tidying = [

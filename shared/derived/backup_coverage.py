@@ -61,11 +61,12 @@ def open_outliers(backups: Sequence[Backup], now: datetime) -> list[Backup]:
     outliers = list(filter(is_outlier, backups))
     if not outliers:
         return []
-    latest = max((each.at for each in backups if each.at <= now), default=None)
+    latest = max((backup.at for backup in backups if backup.at <= now), default=None)
     return [
-        each
-        for each in outliers
-        if (until := each.judgement and each.judgement.until) and (not latest or latest < until)
+        outlier
+        for outlier in outliers
+        if (until := outlier.judgement and outlier.judgement.until)
+        and (not latest or latest < until)
     ]
 
 

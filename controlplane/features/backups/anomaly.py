@@ -63,14 +63,14 @@ def judge(new: Increment, history: Sequence[Increment], full_bytes: int) -> Judg
     if len(history) < HISTORY_MIN:
         return _not_judged(f"fewer than {HISTORY_MIN} earlier incremental backups")
     density = median(
-        [each.kept_bytes / each.read_bytes for each in history if each.read_bytes] or [0]
+        [past.kept_bytes / past.read_bytes for past in history if past.read_bytes] or [0]
     )
     if density >= INCOMPRESSIBLE:
         return _not_judged("the VM's data does not compress")
-    gaps = new.gap_s / max(1, median(each.gap_s for each in history))
+    gaps = new.gap_s / max(1, median(past.gap_s for past in history))
     scale = min(max(1.0, gaps), GAP_FACTOR_MAX)
-    read = int(scale * median(each.read_bytes for each in history))
-    kept = int(scale * median(each.kept_bytes for each in history))
+    read = int(scale * median(past.read_bytes for past in history))
+    kept = int(scale * median(past.kept_bytes for past in history))
     least = SPREAD_DENSITY_MIN if 2 * new.read_bytes > full_bytes else DENSITY_MIN
     is_unusual = (
         new.read_bytes >= READ_FACTOR * read
@@ -85,11 +85,11 @@ def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
     """Return a series in which an outlier holds nothing, and is part of the history."""
     assert outlier.judgement is not None, "an outlier has a verdict"
     after = replace(outlier, judgement=replace(outlier.judgement, accepted=True))
-    gap_s = int(median([each.gap_s for each in series.history] or [0]))
+    gap_s = int(median([past.gap_s for past in series.history] or [0]))
     history = (*series.history, Increment(outlier.read_bytes, outlier.kept_bytes, gap_s))
     return replace(
         series,
-        backups=tuple(after if each.id == outlier.id else each for each in series.backups),
+        backups=tuple(after if backup.id == outlier.id else backup for backup in series.backups),
         history=history[-HISTORY_MAX:],
     )
 
@@ -101,22 +101,24 @@ def held_backups(backups: Sequence[Backup], now: datetime) -> dict[str, Backup]:
     pruned.
     """
     outliers = open_outliers(backups, now)
-    held = {name: each for each in outliers for name in _holds(each)}
-    return {each.id: each for each in (*outliers[:1], *outliers[-1:], *held.values())} | held
+    held = {name: outlier for outlier in outliers for name in _holds(outlier)}
+    return {
+        outlier.id: outlier for outlier in (*outliers[:1], *outliers[-1:], *held.values())
+    } | held
 
 
 def unheld_ids(backups: Sequence[Backup], now: datetime) -> list[str]:
     """Return the ids of the backups that count towards BACKUPS_MAX, oldest first."""
     held = held_backups(backups, now)
-    return [each.id for each in backups if each.id not in held]
+    return [backup.id for backup in backups if backup.id not in held]
 
 
 def _to_hold(earlier: Sequence[Backup], at: datetime) -> tuple[str, ...]:
     """Return the oldest hold, and the last backup before an outlier that may be good."""
-    holds = [_holds(each) for each in open_outliers(earlier, at)] or [()]
-    others = [each for each in earlier if not is_outlier(each)]
-    good = [each for each in others if not (is_bad(each) or each.missing_disks)]
-    last = [each.id for each in (good or others)[-1:]]
+    holds = [_holds(outlier) for outlier in open_outliers(earlier, at)] or [()]
+    others = [backup for backup in earlier if not is_outlier(backup)]
+    good = [backup for backup in others if not (is_bad(backup) or backup.missing_disks)]
+    last = [backup.id for backup in (good or others)[-1:]]
     if len(set(last).union(*holds)) > HOLDS_MAX:
         return holds[-1]
     return tuple(dict.fromkeys((*holds[-1][:1], *last)))

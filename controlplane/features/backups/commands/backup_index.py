@@ -88,7 +88,9 @@ class AcceptBackup(Struct, frozen=True, kw_only=True, tag="accept_backup"):
         require_level(transaction, REVIEW_LEVEL, "accepting a backup")
         series, backup = backup_in(transaction, self.source)
         if backup.judgement is None or backup.judgement.verdict is not Verdict.UNUSUAL:
-            names = ", ".join(each.id for each in open_outliers(series.backups, transaction.now))
+            names = ", ".join(
+                outlier.id for outlier in open_outliers(series.backups, transaction.now)
+            )
             hint = f"; unusual backups of {series.vm_name!r}: {names}" if names else ""
             raise StateConflict(f"{backup.id} is not unusual, so there is nothing to accept{hint}")
         if is_outlier(backup):
@@ -103,7 +105,7 @@ def put_judged(transaction: Transaction, series: BackupSeries, now: datetime | N
 
     Of more than BACKUPS_MAX that are not held, the oldest ones leave the index.
     """
-    new = {each.id for each in series.backups if each.judgement is None}
+    new = {entry.id for entry in series.backups if entry.judgement is None}
     if has_level(transaction, REVIEW_LEVEL):
         series = judged(series, now)
     if now is None and (dropped := set(unheld_ids(series.backups, transaction.now)[:-BACKUPS_MAX])):

@@ -165,7 +165,7 @@ def _merged(
     before = {each.id: each for each in known}
     there = {each.id: before.get(each.id, each) for each in found}
     there |= {each.id: each for each in known if each.at >= as_of}
-    return tuple(sorted(there.values(), key=lambda each: (each.at, each.id)))
+    return tuple(sorted(there.values(), key=lambda backup: (backup.at, backup.id)))
 
 
 def _check_place(transaction: Transaction, target_id: str, vault_id: str, url: str) -> None:

@@ -243,7 +243,7 @@ def add_backup(made: Backup) -> Effect:
         others = tuple(each for each in series.backups if each.id != backup.id)
         series = replace(
             series,
-            backups=tuple(sorted((*others, backup), key=lambda each: each.id)),
+            backups=tuple(sorted((*others, backup), key=lambda entry: entry.id)),
             base=backup.id,
             base_change=journal.change,
             failure=failure,

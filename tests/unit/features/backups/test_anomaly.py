@@ -64,7 +64,7 @@ def added(series: BackupSeries, new: Backup, now: datetime) -> BackupSeries:
     """Return a series after a backup and the pruning that follows it."""
     series = judged(replace(series, backups=(*series.backups, new), base=new.id), now)
     gone = surplus(series, PLANS, now)
-    return replace(series, backups=tuple(each for each in series.backups if each.id not in gone))
+    return replace(series, backups=tuple(entry for entry in series.backups if entry.id not in gone))
 
 
 def after(days: str) -> BackupSeries:
@@ -76,7 +76,7 @@ def after(days: str) -> BackupSeries:
 
 
 def numbers(series: BackupSeries) -> list[int]:
-    return [int(each.id[-3:]) for each in series.backups]
+    return [int(entry.id[-3:]) for entry in series.backups]
 
 
 QUIET = [step(100, 20)] * 5
@@ -167,7 +167,7 @@ async def test_held_backups_do_not_count_towards_the_limit() -> None:
 
 def test_hold_lasts_until_each_outlier_is_accepted_and_only_they_join_the_history() -> None:
     series = after("F.....XX")
-    assert {each.kept_bytes for each in series.history} == {20 * MIB}
+    assert {past.kept_bytes for past in series.history} == {20 * MIB}
     assert series.full_bytes == 3000 * MIB
     good, first, second = series.backups
     series = accepted(series, first)
@@ -227,7 +227,7 @@ async def test_held_backups_raise_the_alert_and_are_not_deleted_until_accepted()
     await watch.measure(day(1))
     assert watch.unusual == {}
     events = (await cell.get(f"{V1}/events"))["items"]
-    kinds = sorted(each["kind"] for each in events if each["kind"].startswith("backup."))
+    kinds = sorted(event["kind"] for event in events if event["kind"].startswith("backup."))
     assert kinds == ["backup.accepted", "backup.unusual"]
 
 
@@ -253,4 +253,4 @@ async def test_each_target_has_its_own_history() -> None:
     for target in (TARGET.id, TARGET.id, OTHER_TARGET):
         await world.back_up(target)
     assert (len(world.series().history), world.series(OTHER_TARGET).history) == (1, ())
-    assert all(each.judgement for each in world.series().backups)
+    assert all(entry.judgement for entry in world.series().backups)

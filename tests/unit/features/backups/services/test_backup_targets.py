@@ -38,7 +38,7 @@ def backup(number: int, **changes: Any) -> Backup:
 
 def judged(*backups: Backup) -> tuple[Backup, ...]:
     full = Judgement(verdict=Verdict.NOT_JUDGED, reason="a disk was read in full")
-    return tuple(replace(each, judgement=full) for each in backups)
+    return tuple(replace(backup, judgement=full) for backup in backups)
 
 
 def series_of(number: int, *backups: Backup) -> FoundSeries:
