@@ -122,8 +122,8 @@ class Round:
         finally:
             shutil.rmtree(self._staging, ignore_errors=True)
         self._delete(objects_of(before).keys() | set(filter(self._is_stray, listed)))
-        for repository_id in before.keys() - self._repositories.keys():
-            self._source.forget_deletion(repository_id)
+        for name in _mark_names(before) - _mark_names(self._repositories):
+            self._source.forget_deletion(name)
         self._damaged &= objects_of(self._repositories).keys()
         if not self._damaged:
             sound.touch()
@@ -167,7 +167,8 @@ class Round:
         for repository_id, known in list(self._repositories.items()):
             known["vanished"] = repository_id not in present
             # What differs has backups that the vault has not seen, and so has not deleted.
-            was_deleted = not known["differs"] and self._source.was_deleted(repository_id)
+            is_marked = not known["differs"] and self._source.was_deleted(repository_id)
+            was_deleted = is_marked and not self._lost(repository_id, known, ())
             if known["vanished"] and (was_deleted or options.forgets_vanished):
                 del self._repositories[repository_id]
         # The control plane's backups come first.
@@ -210,13 +211,21 @@ class Round:
         if known is not None:
             known["name"], folder, old = found.name, known["folder"], known["files"]
         damaged = {name for name in old if f"{folder}/{name}" in self._damaged}
-        is_same = known and known["transaction"] == found.transaction and not known["differs"]
+        # By the file, since a repository that was rolled back can reach the same number again.
+        index = f"index.{found.transaction}"
+        is_same = (
+            known
+            and not known["differs"]
+            and _is_uploaded(self._source.path / found.name / index, old.get(index))
+        )
         if is_same and not damaged and not self._source.was_deleted(found.id):
             return
         with self._source.committed(found.name) as state:
             # No deletion is under way now, so a mark is that of one that was interrupted.
             self._source.forget_deletion(found.id)
-            if known is not None and (reason := _difference(known, state)):
+            if known is not None and (
+                reason := _difference(known, state) or self._lost(found.id, known, state.backups)
+            ):
                 known["differs"] = reason
                 return
             files = {name: _described(state.path / name, old.get(name)) for name in state.files}
@@ -247,6 +256,13 @@ class Round:
             differs="",
             files=files,
         )
+
+    def _lost(self, repository_id: str, known: Repository, present: Collection[str]) -> str:
+        """Return which backup of the copy is gone although this vault has not deleted it."""
+        for backup in known["backups"]:
+            if backup not in present and not self._source.was_deleted(f"{repository_id}.{backup}"):
+                return f"it lacks {backup}, which this vault has not deleted"
+        return ""
 
     def _link(self, repository: str, state: Committed, name: str, staged: Path) -> None:
         original = state.path / name
@@ -397,12 +413,24 @@ def _difference(known: Repository, state: Committed) -> str:
     return ""
 
 
+def _mark_names(repositories: dict[str, Repository]) -> set[str]:
+    backups = (f"{key}.{name}" for key, it in repositories.items() for name in it["backups"])
+    return {*repositories, *backups}
+
+
 def _damage(keys: Collection[str]) -> str:
     return f"{len(keys)} objects were deleted or replaced in the bucket, such as {min(keys)}"
 
 
 def _written_again(key: str) -> str:
     return f"{key} was deleted or replaced in the bucket, and was written again"
+
+
+def _is_uploaded(path: Path, old: File | None) -> bool:
+    try:
+        return bool(_described(path, old)["sha256"])
+    except OSError:  # A commit has just replaced it, or the repository is unreadable.
+        return False
 
 
 def _described(path: Path, old: File | None) -> File:

@@ -128,5 +128,5 @@ def delete(
             archive = find(opened, UNFINISHED)
             archive.delete(archive.stats)
         if deleted or is_left_alone:
-            commit_deletion(place, name, opened)
+            commit_deletion(place, name, opened, deleted)
     return {"deleted": deleted, "kept": retained}

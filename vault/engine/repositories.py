@@ -17,7 +17,7 @@ import os
 import shutil
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -163,9 +163,11 @@ def committing(place: Place, name: str, opened: Opened) -> Iterator[None]:
         yield
 
 
-def commit_deletion(place: Place, name: str, opened: Opened) -> None:
-    """Commit what was deleted from the manifest."""
+def commit_deletion(place: Place, name: str, opened: Opened, archives: Iterable[str]) -> None:
+    """Commit the deletion of archives from the manifest."""
     with committing(place, name, opened):
+        for archive in () if place.is_remote else archives:
+            _mark_deletion(place.repository(name), f"{opened.repository.id.hex()}.{archive}")
         opened.manifest.write()
         if not place.is_remote:
             opened.repository.threshold = 1
@@ -325,16 +327,22 @@ def _destroy(url: str, repository: Any) -> bool:
     path = Path(url)
     aside = path.with_name(f"{DELETED_PREFIX}{path.name}")
     shutil.rmtree(aside, ignore_errors=True)
-    if _copy_mark(url).exists() or any((path.parent / it).exists() for it in (MANIFEST, NEXT)):
-        mark = deletion_mark(path.parent, repository.id.hex())
-        mark.parent.mkdir(exist_ok=True)
-        write_durably(mark, b"")
+    _mark_deletion(url, repository.id.hex())
     repository.close()
     path.rename(aside)
     _copy_mark(url).unlink(missing_ok=True)
     for left in path.parent.glob(f"{DELETED_PREFIX}*"):
         shutil.rmtree(left, ignore_errors=True)
     return True
+
+
+def _mark_deletion(url: str, name: str) -> None:
+    """Let the target's copy, if it has one, follow a deletion in a repository."""
+    target = Path(url).parent
+    if _copy_mark(url).exists() or any((target / it).exists() for it in (MANIFEST, NEXT)):
+        mark = deletion_mark(target, name)
+        mark.parent.mkdir(exist_ok=True)
+        write_durably(mark, b"")
 
 
 def _open_cache(repository: Any, key: Any, manifest: Any) -> Any:

@@ -135,7 +135,7 @@ def keep_file(place: Place, kind: str, name: str, data: bytes, rule: FileRule) -
             found = archives.find(opened, prefix + file)
             found.delete(found.stats)
         if old:
-            commit_deletion(place, TARGET, opened)
+            commit_deletion(place, TARGET, opened, [prefix + file for file in old])
     if old:
         compact(place, TARGET)
     return {"deleted": len(old)}

@@ -40,8 +40,6 @@ class Storm:
         # The backups that were reported as off-site, and those that were deleted or given up.
         self.reported: set[str] = set()
         self.deleted: set[str] = set()
-        # Repositories that were rolled back unnoticed; a compaction would hide that for good.
-        self.rolled_back: set[tuple[Path, str]] = set()
         self.snapshots: dict[str, Path] = {}
         self.late: list[bytes] = []
         self.before_intrusion: tuple[float, set[str]] | None = None
@@ -131,8 +129,7 @@ class Storm:
             for backup in list(index_of(target.path / vm)[1])[: self.random.choice([1, 9])]:
                 target.delete(vm, backup)
                 self.deleted.add(backup)
-            if (target.path, vm) not in self.rolled_back:
-                target.compact(vm)
+            target.compact(vm)
 
     def lose_repository(self, target: Target) -> None:
         if vm := self.some_vm(target):
@@ -144,17 +141,15 @@ class Storm:
         if vm and old and (old / "config").read_text() == target.id_of(vm):
             shutil.rmtree(target.path / vm)
             shutil.copytree(old, target.path / vm)
-            self.rolled_back.add((target.path, vm))
 
     def clone(self, target: Target) -> None:
         twin = target.clone(self.root / self.name("twin"))
-        self.rolled_back |= {(twin.path, vm) for at, vm in self.rolled_back if at == target.path}
         self.targets.insert(0, twin)
 
     def copy(self, target: Target, *, compares: bool = False) -> upload.Result | None:
         forgets = self.random.random() < 0.05
         if forgets and (target.path / OWN).exists():
-            self.deleted |= self.reported - model.backups_in(target.path)
+            self.deleted |= self.reported - own_backups(target)
         compares, was_compared = compares or self.random.random() < 0.2, self.is_compared
         self.is_compared |= compares
         try:
@@ -163,9 +158,6 @@ class Storm:
             self.is_compared &= was_compared
             return None
         self.reported |= reported(result)
-        for vm in VMS:
-            if any(f"{vm} differ" in problem for problem in result["problems"]):
-                self.rolled_back.discard((target.path, vm))
         return result
 
     def copy_amid_a_fault(self, target: Target) -> None:
@@ -276,7 +268,7 @@ class Storm:
         """Some target continues the copy, and what it does not copy is a problem."""
         for target in reversed(self.targets):
             if self.take_over(target) and (result := self.copy(target, compares=True)):
-                waiting = model.backups_in(target.path) - reported(result)
+                waiting = own_backups(target) - reported(result)
                 if waiting and not result["problems"]:
                     raise Broken(f"copy_goes_on: {sorted(waiting)} wait")
                 self.check()
@@ -293,6 +285,11 @@ class Storm:
         self.check_time_before_intrusion()
 
 
+def own_backups(target: Target) -> set[str]:
+    """What a recovery has set aside is no part of the target."""
+    return model.backups_in(target.path) - model.backups_in(target.path / model.download.SUPERSEDED)
+
+
 def kill(step: str) -> None:
     raise Killed(step)
 
@@ -302,7 +299,9 @@ def play(seed: int) -> None:
     with contextlib.ExitStack() as stack:
         stack.enter_context(mock.patch.object(tempfile, "tempdir", IN_MEMORY))
         root = stack.enter_context(tempfile.TemporaryDirectory(prefix="bucket-storm-"))
-        storm = Storm(seed, Path(root))
+        storm, ids = Storm(seed, Path(root)), random.Random(seed)
+        # Manifests' ids break ties, so a seed plays the same only with the same ones.
+        stack.enter_context(mock.patch("secrets.token_hex", lambda size: ids.randbytes(size).hex()))
 
         def stepping(name: str, call: Callable[..., None]) -> Callable[..., None]:
             def step(*arguments: object) -> None:

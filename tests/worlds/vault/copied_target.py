@@ -126,6 +126,7 @@ class Target:
     def delete(self, vm: str, backup: str) -> None:
         kept = index_of(self.path / vm)[1]
         del kept[backup]
+        self.marks.add(f"{self.id_of(vm)}.{backup}")
         self._commit(vm, kept, [])
 
     def compact(self, vm: str) -> None:

@@ -290,3 +290,18 @@ def test_a_file_server_needs_no_hard_links(target: Target, monkeypatch: pytest.M
     back_up(target)
 
     assert reported(target.copy()) == returned(target.bucket) == ALL | {"b2"}
+
+
+def test_a_rollback_is_found_after_a_compaction_has_erased_its_traces(
+    target: Target, tmp_path: Path
+) -> None:
+    older = shutil.copytree(target.path / "vm-a", tmp_path / "older")
+    target.back_up("vm-a", "a3")
+    target.copy()
+    shutil.rmtree(target.path / "vm-a")
+    older.rename(target.path / "vm-a")
+    target.back_up("vm-a", "a4")
+    target.compact("vm-a")
+
+    assert "it lacks a3" in str(target.copy()["problems"])
+    assert "a3" in returned(target.bucket)
