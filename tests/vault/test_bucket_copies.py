@@ -394,6 +394,42 @@ def test_a_segment_that_the_target_has_lost_stays_in_the_bucket(site: Site) -> N
     site.until(lambda _: str(lost.relative_to(site.path)) not in site.server.bucket.content())
 
 
+def repair_a_lost_segment(site: Site, repository: Path) -> None:
+    max(repository.glob("data/*/*"), key=lambda it: it.stat().st_size).unlink()
+    agreed = ("CHECK_I_KNOW_WHAT_I_AM_DOING", "RELOCATED_REPO_ACCESS_IS_OK")
+    environment = {f"BORG_{name}": "YES" for name in agreed} | {
+        "BORG_PASSPHRASE": site.passphrase,
+        "BORG_BASE_DIR": str(site.path.with_suffix(".borg")),
+    }
+    subprocess.run(
+        ("borg", "check", "--repair", repository), env=os.environ | environment, check=True
+    )
+
+
+def roll_back(site: Site, repository: Path) -> None:
+    shutil.rmtree(repository)
+    shutil.copytree(site.path.with_suffix(".snapshot"), repository)
+
+
+@pytest.mark.parametrize(
+    "harm", [repair_a_lost_segment, pytest.param(roll_back, marks=pytest.mark.long)]
+)
+def test_the_bucket_keeps_what_the_target_lost_before_any_round_saw_it(site: Site, harm) -> None:
+    site.back_up("backup-1", mib=1)
+    shutil.copytree(site.path / VM, site.path.with_suffix(".snapshot"))
+    site.back_up("backup-2", mib=4)
+    site.copy()
+    site.until_off_site("backup-1", "backup-2")
+    before = site.server.bucket.content()
+    site.vault.call(StopCopy(target=site.target), Accepted)
+    harm(site, site.path / VM)
+    site.copy()
+    (problem,) = site.until(lambda it: it.revision).problems
+    assert "differ in the target" in problem
+    after = site.server.bucket.content()
+    assert all(after.get(key) == before[key] for key in before if key.startswith(VM))
+
+
 @pytest.mark.long
 def test_damage_is_reported_before_its_repair(site: Site) -> None:
     site.back_up("backup-1")

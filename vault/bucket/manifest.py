@@ -38,15 +38,15 @@ class File(TypedDict):
 
 
 class Repository(TypedDict):
-    """``folder`` has its objects. ``backups`` are its archives. It has ``vanished`` from the target
-    without a deletion by the vault. ``differs`` says why the target's does not continue it.
+    """``folder`` has its objects. ``backups`` has its archives' ids. It has ``vanished`` from the
+    target without a deletion by the vault. ``differs`` says why the target's does not continue it.
     """
 
     name: str
     folder: str
     transaction: int
     nonce: str
-    backups: list[str]
+    backups: dict[str, str]
     vanished: bool
     differs: str
     files: dict[str, File]

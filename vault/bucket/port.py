@@ -71,13 +71,16 @@ class Bucket(Protocol):
 
 
 class Committed(NamedTuple):
-    """A repository's last commit. ``files`` are relative to ``path``, and stay while it is open."""
+    """A repository's last commit. ``files`` are relative to ``path``, and stay while it is open.
+
+    ``backups`` has borg's id of each archive, which changes when `borg check --repair` drops data.
+    """
 
     path: Path
     transaction: int
     files: tuple[str, ...]
     nonce: str
-    backups: tuple[str, ...]
+    backups: dict[str, str]
 
 
 class Present(NamedTuple):
@@ -113,6 +116,10 @@ class Source(Protocol):
 
     def was_deleted(self, repository_id: str) -> bool:
         """Return whether this vault has deleted a repository, or with ``ID.NAME`` a backup."""
+        ...
+
+    def deletions(self) -> set[str]:
+        """Return all names for which ``was_deleted`` is true."""
         ...
 
     def forget_deletion(self, repository_id: str) -> None: ...

@@ -11,7 +11,7 @@ import copy
 import secrets
 import shutil
 import time
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple, TypedDict
@@ -101,6 +101,7 @@ class Round:
     def run(self, options: Options, progress: Progress) -> Result:
         """Raises Fault, OSError."""
         found = self._check()
+        marks = self._source.deletions()
         last, sound = found.last, self._source.path / SOUND
         compares = options.compares or not sound.exists()
         sound.unlink(missing_ok=True)
@@ -122,7 +123,7 @@ class Round:
         finally:
             shutil.rmtree(self._staging, ignore_errors=True)
         self._delete(objects_of(before).keys() | set(filter(self._is_stray, listed)))
-        for name in _mark_names(before) - _mark_names(self._repositories):
+        for name in (marks | _mark_names(before)) - _mark_names(self._repositories):
             self._source.forget_deletion(name)
         self._damaged &= objects_of(self._repositories).keys()
         if not self._damaged:
@@ -168,7 +169,7 @@ class Round:
             known["vanished"] = repository_id not in present
             # What differs has backups that the vault has not seen, and so has not deleted.
             is_marked = not known["differs"] and self._source.was_deleted(repository_id)
-            was_deleted = is_marked and not self._lost(repository_id, known, ())
+            was_deleted = is_marked and not self._lost(repository_id, known, {})
             if known["vanished"] and (was_deleted or options.forgets_vanished):
                 del self._repositories[repository_id]
         # The control plane's backups come first.
@@ -251,17 +252,21 @@ class Round:
             folder=folder,
             transaction=state.transaction,
             nonce=state.nonce,
-            backups=list(state.backups),
+            backups=state.backups,
             vanished=False,
             differs="",
             files=files,
         )
 
-    def _lost(self, repository_id: str, known: Repository, present: Collection[str]) -> str:
-        """Return which backup of the copy is gone although this vault has not deleted it."""
-        for backup in known["backups"]:
-            if backup not in present and not self._source.was_deleted(f"{repository_id}.{backup}"):
-                return f"it lacks {backup}, which this vault has not deleted"
+    def _lost(self, repository_id: str, known: Repository, present: Mapping[str, str]) -> str:
+        """Return which backup of the copy is gone or changed without a deletion by this vault."""
+        for backup, archive_id in known["backups"].items():
+            is_same = present.get(backup) == archive_id
+            if is_same or self._source.was_deleted(f"{repository_id}.{backup}"):
+                continue
+            if backup in present:
+                return f"{backup} was rewritten, as by `borg check --repair`, and may lack data"
+            return f"it lacks {backup}, which this vault has not deleted"
         return ""
 
     def _link(self, repository: str, state: Committed, name: str, staged: Path) -> None:

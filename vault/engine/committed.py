@@ -7,6 +7,7 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
+from urllib.parse import unquote
 
 from vault.bucket.port import Committed, Present
 from vault.engine import archives, targets
@@ -15,6 +16,7 @@ from vault.engine.repositories import (
     TARGET,
     Place,
     deletion_mark,
+    deletion_marks,
     frozen,
     is_being_created,
     without_compaction,
@@ -69,7 +71,8 @@ class DirectorySource:
                 if is_being_created(str(path)):
                     fault = Fault("unavailable", fault.detail)
                 raise fault from error
-            backups = tuple(sorted(set(opened.manifest.archives) - {archives.UNFINISHED}))
+            listed = opened.manifest.archives.list(sort_by=["name"])
+            backups = {it.name: it.id.hex() for it in listed if it.name != archives.UNFINISHED}
             yield Committed(path, number, files, nonce, backups)
 
     def without_compaction(self, name: str) -> contextlib.AbstractContextManager[None]:
@@ -77,6 +80,9 @@ class DirectorySource:
 
     def was_deleted(self, repository_id: str) -> bool:
         return deletion_mark(self.path, repository_id).exists()
+
+    def deletions(self) -> set[str]:
+        return {unquote(mark.name) for mark in deletion_marks(self.path).glob("*")}
 
     def forget_deletion(self, repository_id: str) -> None:
         deletion_mark(self.path, repository_id).unlink(missing_ok=True)

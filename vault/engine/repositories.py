@@ -20,6 +20,7 @@ import time
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
 from borg.cache import Cache, SecurityManager, cache_dir
 from borg.crypto.key import RepoKey, tam_required_file
@@ -113,12 +114,16 @@ def _copy_mark(url: str) -> Path:
     return settings.home / "copied" / _file_name(url)
 
 
-def deletion_mark(target: Path, repository_id: str) -> Path:
-    """Return the file that tells a target's copy that this vault has deleted a repository.
+def deletion_marks(target: Path) -> Path:
+    """Return the directory whose files tell a target's copy what this vault has deleted.
 
     A recovered target has the ids of its original, which may be at the same vault.
     """
-    return settings.home / "deleted" / _file_name(str(target / repository_id))
+    return settings.home / "deleted" / _file_name(str(target))
+
+
+def deletion_mark(target: Path, name: str) -> Path:
+    return deletion_marks(target) / quote(name, safe="")
 
 
 @contextlib.contextmanager
@@ -341,7 +346,7 @@ def _mark_deletion(url: str, name: str) -> None:
     target = Path(url).parent
     if _copy_mark(url).exists() or any((target / it).exists() for it in (MANIFEST, NEXT)):
         mark = deletion_mark(target, name)
-        mark.parent.mkdir(exist_ok=True)
+        mark.parent.mkdir(parents=True, exist_ok=True)
         write_durably(mark, b"")
 
 

@@ -93,6 +93,7 @@ class Target:
         self.me = Owner(writer=f"id of {vault}", vault=vault)
         self.marks: set[str] = set()
         self.busy: set[str] = set()
+        self.repaired: set[str] = set()
         if not path.exists():
             self.back_up(OWN, "keys")
 
@@ -141,6 +142,15 @@ class Target:
         for segment in [it for it in (path / "data/0").iterdir() if int(it.name) <= last]:
             segment.unlink()
 
+    def repair(self, vm: str, backup: str) -> None:
+        """Lose a backup's segment, and put zeros in its place, as `borg check --repair` does."""
+        path = self.path / vm
+        kept = index_of(path)[1]
+        (path / f"data/0/{kept[backup]}").unlink()
+        self._commit(vm, kept, [backup])
+        write(path / f"data/0/{kept[backup]}", bytes(32))
+        self.repaired.add(backup)
+
     def id_of(self, vm: str) -> str:
         return (self.path / vm / "config").read_text()
 
@@ -169,13 +179,17 @@ class Target:
         last, backups = index_of(path)
         numbers = sorted(int(it.name) for it in (path / "data/0").iterdir())
         files = (*(f"data/0/{n}" for n in numbers if n <= last), "config", f"index.{last}")
-        yield Committed(path, last, files, f"{last:016x}", tuple(sorted(backups)))
+        ids = {it: "repaired" if it in self.repaired else "whole" for it in sorted(backups)}
+        yield Committed(path, last, files, f"{last:016x}", ids)
 
     def without_compaction(self, name: str) -> contextlib.AbstractContextManager[None]:
         return contextlib.nullcontext()
 
     def was_deleted(self, repository_id: str) -> bool:
         return repository_id in self.marks
+
+    def deletions(self) -> set[str]:
+        return set(self.marks)
 
     def forget_deletion(self, repository_id: str) -> None:
         self.marks.discard(repository_id)

@@ -40,6 +40,16 @@ def corrupt(target: Target) -> None:
     write(target.path / "vm-b/data/0/0", bytes(32))
 
 
+def repair(target: Target) -> None:
+    target.repair("vm-b", "b1")
+
+
+def churn(target: Target) -> None:
+    """A backup comes and goes between two rounds."""
+    back_up(target)
+    target.delete("vm-b", "b2")
+
+
 def expire(target: Target) -> None:
     target.bucket.sleep(1)
     target.bucket.expire(0)
@@ -75,6 +85,9 @@ def test_an_unchanged_target_writes_nothing_and_lists_no_data(target: Target) ->
         ([vanish, back_up], False, {"b1", "b2"}, "vanished"),
         ([vanish, back_up], True, {"b2"}, ""),
         ([mark, Target.copy, vanish], False, {"b1"}, "vanished"),
+        ([repair], False, {"b1"}, "b1 was rewritten"),
+        ([repair, Target.copy, back_up], False, {"b1"}, "b1 was rewritten"),
+        ([churn], False, {"b1"}, ""),
         ([corrupt, back_up], False, {"b1"}, "data/0/0 has changed"),
         ([corrupt, back_up, Target.copy, vanish], False, {"b1"}, "vanished"),
     ],
