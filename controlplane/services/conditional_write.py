@@ -10,7 +10,7 @@ from __future__ import annotations
 from controlplane.commands.preconditions import Conditional, Expected, RequestKey
 from controlplane.commands.transaction import Command
 from controlplane.services.context import Context, Result
-from controlplane.services.dry_run import check_level
+from controlplane.services.dry_run import DryRun, check_level
 from shared.errors import PreconditionFailed
 
 
@@ -44,6 +44,11 @@ class ConditionalWrite:
         assert not self._used, "the request's command comes last"
         conditional = Conditional(command=command, expected=self._expected)
         return (await self._context.execute(conditional)).result
+
+    def check(self, command: Command[Result]) -> None:
+        """Raise what committing would raise now, before a side effect that precedes the commit."""
+        rehearsal = DryRun(self._context.state, self._context.clock)
+        rehearsal.decide(Conditional(command=command, key=self._key, expected=self._expected))
 
     def unconditional(self) -> Context:
         """Return the context for commands that can be repeated, and ignore the preconditions."""

@@ -12,7 +12,7 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.command_tree import example
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
-from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
+from controlplane.cli.core.invocation import Invocation, confirm, output_option, pass_invocation
 from controlplane.cli.core.output import Format, Output, Table
 from controlplane.cli.vm.actions import change
 from controlplane.cli.vm.options import hinting_options
@@ -131,6 +131,13 @@ def copy_target(
     else:
         _show_protection(output, [it for it in copy.protection if it.verdict != "passed"])
         output.line(f"{name} is being copied to {url}; see novacron backup target show {name}")
+
+
+def confirm_replacement(invocation: Invocation, body: dict[str, Any]) -> None:
+    """Ask before a recovery replaces a target of the same name. Raises UsageError, Abort."""
+    answer = _post(invocation, path_of("backup-targets", "actions", "adopt-copy"), body, True)
+    for note in answer.decode(BucketRecoveryPlan).notes:
+        confirm(invocation, f"Note: {out.printable(note)}. Continue?", yes=False)
 
 
 def recover_target(

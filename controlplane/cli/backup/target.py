@@ -103,6 +103,7 @@ def create_target(
     help="Use the last recovery point up to this time.  [default: the newest]",
 )
 @dry_run_option
+@yes_option
 @output_option
 @wait_options
 @pass_invocation
@@ -115,6 +116,7 @@ def adopt_target(
     vault: str | None,
     form: str | None,
     dry_run: bool,
+    yes: bool,
     no_wait: bool,
     timeout: float | None,
     **options: Any,
@@ -143,6 +145,8 @@ def adopt_target(
     body |= {"name": name, "passphrase": passphrase}
     body |= {} if vault is None else {"vault": vault}
     if is_bucket:
+        if not (dry_run or yes):
+            buckets.confirm_replacement(invocation, body)
         buckets.recover_target(invocation, body, form, dry_run, no_wait, timeout)
         return
     output = invocation.output(form)

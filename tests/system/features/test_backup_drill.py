@@ -82,7 +82,7 @@ def test_a_lost_site_comes_back_from_its_bucket(tmp_path: Path) -> None:
         vault.run(INSTALL_VAULT, limit_s=REST_LIMIT_S)
         vault.run(f"rescue/bin/novacron-vault fetch {secret} --to /srv/first --only novacron")
         restore_control_plane(site, vault, "/srv/first", passphrase, tmp_path)
-        adoption = f"backup target adopt main {secret} --to {TARGET}"
+        adoption = f"backup target adopt main {secret} --to {TARGET} --yes"
         assert site.asked(f"{adoption} --dry-run")["chosen"]["backups"] == 1
         site.novacron(adoption)
         restore_vm(site, lost)

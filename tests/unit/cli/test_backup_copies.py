@@ -58,14 +58,28 @@ def test_a_recovery_lists_points_that_at_accepts(
     point = {"at": AT, "vault": "cellar", "size_bytes": 2 * 1024**3, "backups": 7}
     plan = {"points": [point], "chosen": point, "free_bytes": 9 * 1024**3}
     done = Reply(an_operation("succeeded", kind="backup_target.recover"), 202)
-    api.on("POST", "backup-targets/actions/adopt-copy", plan, done)
+    api.on("POST", "backup-targets/actions/adopt-copy", plan, plan, done)
     adopt = ("backup", "target", "adopt", "main", URL, *key, "--passphrase-file", key[1])
     assert cli.run(*adopt, "--to", "/new", "--dry-run") == 0
     assert "2 GiB of 2026-11-20T10:00:01Z to /new, which has 9 GiB free" in cli.stdout
 
     assert cli.run(*adopt, "--to", "/new", "--at", "2026-11-20T10:01Z") == 0
     assert "main recovered to /new" in cli.stdout
-    assert api.sent("POST")[1].json()["secret_access_key"] == "wet/owls"
+    assert api.sent("POST")[2].json()["secret_access_key"] == "wet/owls"
+
+
+def test_replacing_a_target_needs_confirmation(
+    cli: Cli, api: FakeApi, key: tuple[str, str]
+) -> None:
+    point = {"at": AT, "vault": "cellar", "size_bytes": 1, "backups": 7}
+    plan = {"points": [], "chosen": point, "free_bytes": 9, "notes": ["this replaces main"]}
+    done = Reply(an_operation("succeeded", kind="backup_target.recover"), 202)
+    api.on("POST", "backup-targets/actions/adopt-copy", plan, done)
+    adopt = ("backup", "target", "adopt", "main", URL, *key, "--passphrase-file", key[1])
+    assert cli.run(*adopt, "--to", "/new") == 2
+    assert "this replaces main" in cli.stderr
+    assert cli.run(*adopt, "--to", "/new", "--yes") == 0
+    assert len(api.sent("POST")) == 2
 
 
 @pytest.mark.parametrize(

@@ -24,6 +24,7 @@ from controlplane.features.backups.services.backup_targets import (
     BackupTargetView,
     find_vault,
 )
+from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import start_operation
@@ -130,6 +131,9 @@ async def copy_target(
 ) -> BackupTargetView:
     """Begin or change a target's copy. Raises what ``plan_copy`` and committing raise."""
     vault, request = _copy_request(context, principal, reference, order)
+    _check_preconditions(
+        context, RecordCopy(target_id=request.target, copy=None, by=principal.author)
+    )
     checked = await _ask(context, vault, request, CopyChecked)
     # The next poll brings the vault's own state.
     copy = CopyState(
@@ -160,8 +164,9 @@ async def plan_copy(
 async def stop_copy(context: Context, principal: Principal, reference: str) -> BackupTargetView:
     """End a target's copying. Raises NotFound, UpgradeUnfinished, Unavailable."""
     target, vault = _target_and_vault(context, principal, reference)
-    await _ask(context, vault, StopCopy(target=target.id), Accepted)
     command = RecordCopy(target_id=target.id, copy=None, by=principal.author)
+    _check_preconditions(context, command)
+    await _ask(context, vault, StopCopy(target=target.id), Accepted)
     return item_after(context, BACKUP_TARGETS, await context.execute(command))
 
 
@@ -192,6 +197,12 @@ async def plan_recovery(
     return BucketRecoveryPlan(
         points=plan.points, chosen=plan.chosen, free_bytes=plan.free_bytes, notes=command.notes
     )
+
+
+def _check_preconditions(context: Context, command: RecordCopy) -> None:
+    """The vault acts before the commit, so a stale If-Match must be refused first."""
+    if isinstance(context.execute, ConditionalWrite):
+        context.execute.check(command)
 
 
 def _target_and_vault(

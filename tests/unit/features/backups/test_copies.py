@@ -317,7 +317,11 @@ async def test_the_api_passes_secrets_to_the_vault_and_stores_none() -> None:
     assert b"backup_target.copy" in stored
     assert b"owl" not in stored
     assert b"passphrase of" not in stored
-    assert (await cell.call("POST backup-targets/nightly/actions/stop-copy"))["copy"] is None
+    stop, stale = "POST backup-targets/nightly/actions/stop-copy", {"If-Match": '"999999"'}
+    await cell.call(stop, None, 412, **stale)
+    assert buckets.copies
+    assert (await cell.call(stop))["copy"] is None
+    await cell.call(COPY, ORDER, 412, **stale)
     assert not buckets.copies
 
 
