@@ -203,6 +203,9 @@ class Supervisor:
             await running.process.wait()
             if running.stopping:
                 return
+            if not running.restart.is_set():
+                with (LOG_DIR / f"{running.program.name}.log").open("a") as log:
+                    log.write(f"[lab] it has ended with status {running.process.returncode}\n")
             if clock() - started > STEADY_S:
                 delays = RESTART_BACKOFF.delays(self._rng)
             await asyncio.sleep(running.program.restart_after_s or next(delays))
