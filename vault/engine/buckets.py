@@ -27,7 +27,7 @@ from vault.engine.settings import settings
 Send = Callable[[Mapping[str, Any]], None]
 
 # The kernel derives the priority of I/O from it.
-NICENESS = 10
+NICENESS = 19
 # Backups that are made during a round count as pending after this time.
 RECOUNT_PERIOD_S = 10.0
 POINTS_MAX = 50
