@@ -155,6 +155,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
         direct_copies=hypervisor.direct_copies(relays),
         backups=hypervisor.backups,
         standbys=hypervisor.standbys,
+        file_helpers=hypervisor.file_helpers,
         record_copies=CopyFiles(config.state_dir / "records"),
         read_hardware=lambda: sampling(lambda: read_hardware(Path("/"), node.boot_id, clock.now())),
         read_identity=hypervisor.identity,

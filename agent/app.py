@@ -29,6 +29,7 @@ from agent.hypervisor.backups import GuestBackups
 from agent.hypervisor.consoles import Consoles
 from agent.hypervisor.direct_copies import DirectCopies
 from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.file_helpers import FileHelpers
 from agent.hypervisor.guest_agents import GuestAgents
 from agent.hypervisor.port import Hypervisor
 from agent.hypervisor.restores import DiskRestores
@@ -82,6 +83,7 @@ from shared.runtime.clock import Clock, SystemClock
 from shared.runtime.executor import Offload
 
 if TYPE_CHECKING:
+    from agent.browse.orders import BrowseOrders
     from agent.guest.readiness import ReadinessProbes
     from agent.storage.deleted_disks import DeletedDisks
 
@@ -109,7 +111,7 @@ class AgentPorts(Struct, frozen=True):
     ``backups`` it refuses backups, and without ``standbys`` standbys. Without ``read_hardware`` it
     reports no hardware health, and without ``read_identity`` no hardware identity.
     Without ``record_copies`` it stores no copies of records, and without ``direct_copies`` it
-    copies files through libvirt.
+    copies files through libvirt. ``file_helpers`` is called at the first order for a helper.
     """
 
     hypervisor: Hypervisor
@@ -131,6 +133,7 @@ class AgentPorts(Struct, frozen=True):
     clock: Clock = field(default_factory=SystemClock)
     record_copies: CopyStore | None = None
     direct_copies: DirectCopies | None = None
+    file_helpers: Callable[[], FileHelpers] | None = None
     watchdog: WatchdogLink | None = None
     needs_reboot: Callable[[], bool] = lambda: False
 
@@ -267,6 +270,7 @@ class Agent:
         self._guests = guests = ports.guests
         self._probes: ReadinessProbes | None = None
         self._deleted: DeletedDisks | None = None
+        self._helpers: BrowseOrders | None = None
         others: dict[QueryKind, Answering] = {}
         if guests is not None:
             self._consoles = ConsoleStreams(guests.consoles, guests.dial)
@@ -337,6 +341,15 @@ class Agent:
             )
         return await self._deleted.answer(query)
 
+    async def _answer_on_helpers(self, ports: AgentPorts, query: Query) -> bytes:
+        if self._helpers is None:
+            from agent.browse.orders import BrowseOrders
+
+            assert ports.file_helpers is not None, "the query is not answered otherwise"
+            assert ports.guests is not None, "the same"
+            self._helpers = BrowseOrders(ports.file_helpers(), ports.exports, ports.guests.dial)
+        return await self._helpers.answer(query)
+
     def _build_storage_jobs(
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
     ) -> None:
@@ -354,6 +367,8 @@ class Agent:
             answer_revert_query, self._vms.disks.changes, self.fence, self.reconciler.desired
         )
         others[QueryKind.DELETED] = partial(self._answer_on_deleted, ports)
+        if ports.file_helpers is not None and ports.guests is not None:
+            others[QueryKind.BROWSE] = partial(self._answer_on_helpers, ports)
         others[QueryKind.FILES] = self._files.answer
         others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
         if ports.watchdog is not None:
@@ -417,6 +432,8 @@ class Agent:
             self._vms.migrations.close()
             if self._probes is not None:
                 self._probes.close()
+            if self._helpers is not None:
+                await self._helpers.close()
             await self._fetches.close()
             await self._files.close()
             if self._standbys is not None:

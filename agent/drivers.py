@@ -11,6 +11,7 @@ from agent.hypervisor.backups import GuestBackups
 from agent.hypervisor.consoles import Consoles
 from agent.hypervisor.direct_copies import DirectCopies
 from agent.hypervisor.disks import GuestDisks
+from agent.hypervisor.file_helpers import FileHelpers
 from agent.hypervisor.guest_agents import GuestAgents
 from agent.hypervisor.image_pool import ImagePool
 from agent.hypervisor.port import Hypervisor
@@ -47,6 +48,8 @@ class Driver(Hypervisor, Protocol):
     def guest_agents(self) -> GuestAgents: ...
 
     def direct_copies(self, relays: NodeRelays) -> DirectCopies: ...
+
+    def file_helpers(self) -> FileHelpers: ...
 
     async def run(self) -> None:
         """Maintain the driver's connections, until cancelled or closed."""

@@ -443,6 +443,8 @@ class Node(Record, frozen=True, kw_only=True):
     watchdog: NodeWatchdog | None = None
     pool_loss: PoolLoss | None = None
     maintenance: NodeMaintenance | None = None
+    # The number of guests that read files from backups here. Their memory counts as allocated.
+    helpers: int = 0
 
     @property
     def is_off(self) -> bool:

@@ -43,8 +43,8 @@ FINISHED_TTL_S = 3600.0
 # The leader ends each restore. One that nobody knows any more, after the control plane was restored
 # itself, ends when no node has read from it for so long.
 UNUSED_LIMIT_S = 7 * 86400.0
-# The leader polls an export's offer each second, and no guest depends on it. This outlasts an
-# election, and a client that pauses during one.
+# The leader polls the offer of an export or a helper each second, and no VM depends on it. This
+# outlasts an election, and a client that pauses during one.
 EXPORT_UNUSED_LIMIT_S = 600.0
 _SUFFIX = ".json"
 
@@ -74,6 +74,7 @@ class _Job:
         follows = isinstance(request, SaveDisks) and request.record_follows
         self.state = VaultJobState(stage=Stage.WAITING, bytes_total=total, awaits_record=follows)
         self.is_export = isinstance(request, OfferDisks) and request.for_export
+        self.expires = isinstance(request, OfferDisks) and (request.for_export or request.expires)
         self.engine: Engine | None = None
         self.opened = threading.Event()
         self.was_open = False
@@ -121,7 +122,7 @@ class Jobs:
             job = self._jobs.get(job_id)
             if job is None:
                 job = self._jobs[job_id] = _Job(request, _new_tokens(request))
-            if job.is_export:
+            if job.expires:
                 job.changed_s = self._clock.boottime_s()
             problem = job.state.problem
             if job.is_offer and problem is not None and problem.retryable:
@@ -187,7 +188,7 @@ class Jobs:
             idle_s = now_s - job.changed_s
             stage = job.state.stage
             if job.is_offer:  # also a failed one: its target may come back, and a guest waits
-                if idle_s > (EXPORT_UNUSED_LIMIT_S if job.is_export else UNUSED_LIMIT_S):
+                if idle_s > (EXPORT_UNUSED_LIMIT_S if job.expires else UNUSED_LIMIT_S):
                     log.warning("an offer was closed: nobody is reading it", extra={"work": job_id})
                     self.end(job_id)
             elif stage in (Stage.DONE, Stage.FAILED):

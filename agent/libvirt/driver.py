@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING
 import libvirt
 from msgspec.structs import replace
 
+from agent.hypervisor.file_helpers import FileHelpers
 from agent.hypervisor.port import (
     Caution,
     DomainDefinition,
@@ -150,6 +151,11 @@ class LibvirtDriver:
 
     def direct_copies(self, relays: NodeRelays) -> LibvirtDirectCopies:
         return LibvirtDirectCopies(self._pools, self._settings.image_pool, relays)
+
+    def file_helpers(self) -> FileHelpers:
+        from agent.libvirt.domains.file_helpers import LibvirtFileHelpers
+
+        return LibvirtFileHelpers(self._link, self._settings, self.kvm)
 
     async def run(self) -> None:
         """Keep the connection to libvirtd until cancelled or closed; guests are not affected."""

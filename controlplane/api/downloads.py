@@ -7,14 +7,17 @@ its query: ``/api/v1/images/ID/content?tenant=TENANT``. At a hub, the id selects
 from __future__ import annotations
 
 import re
-from urllib.parse import parse_qsl, urlencode
+from contextlib import aclosing
+from urllib.parse import parse_qsl, quote, urlencode
 
 from starlette.types import Receive, Scope, Send
 
 from controlplane.api.answer import BYTES, EXCHANGE, Response, send_answer, send_streamed
-from controlplane.services.schemas.downloads import Download
+from controlplane.services.schemas.downloads import Attachment, Download
 from shared.errors import MalformedRequest
 
+# Proxies limit the size of headers.
+NAME_CHARS_MAX = 200
 _RANGE = re.compile(rb"bytes=(?:([0-9]{1,20})-([0-9]{0,20})|-([0-9]{1,20}))", re.IGNORECASE)
 
 
@@ -62,6 +65,26 @@ async def send_download(
         status=206 if asked else 200,
         more_headers=headers,
     )
+
+
+async def send_attachment(
+    scope: Scope, receive: Receive, send: Send, file: Attachment, stall_limit_s: float
+) -> None:
+    """Answer a GET or a HEAD. Raises as ``send_streamed``."""
+    async with aclosing(file.pieces):
+        name = quote(file.name[-NAME_CHARS_MAX:], safe="")
+        headers = [(b"content-disposition", f"attachment; filename*=UTF-8''{name}".encode())]
+        if file.size_bytes is not None:
+            headers.append((b"content-length", b"%d" % file.size_bytes))
+        await send_streamed(
+            send,
+            receive,
+            BYTES,
+            file.pieces,
+            with_body=scope["method"] == "GET",
+            piece_limit_s=stall_limit_s,
+            more_headers=tuple(headers),
+        )
 
 
 def _range_of(header: bytes, size: int) -> tuple[int, int] | None:

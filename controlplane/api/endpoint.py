@@ -32,7 +32,7 @@ from controlplane.api.auth import cell_of, is_own_page, shown_by
 from controlplane.api.body import Reader, body_pieces, read_body
 from controlplane.api.client_address import FROM_UNTRUSTED_PROXY, client_address
 from controlplane.api.compression import compressed, is_list
-from controlplane.api.downloads import pop_tenant, send_download
+from controlplane.api.downloads import pop_tenant, send_attachment, send_download
 from controlplane.api.other_cells import ForeignRequest, OtherCells
 from controlplane.api.preconditions import check_patch_type, preferred_wait_s, request_key
 from controlplane.api.problems import WrongMethod
@@ -86,6 +86,8 @@ T = TypeVar("T")
 ABORT = "novacron.abort"
 # Backups and scrapes that a replica sends at a time: for two monitoring systems and an operator.
 STREAMS_MAX = 4
+# Files from backups only pass through, and must not keep monitoring out.
+ATTACHMENTS_MAX = 32
 REPLAYED = (b"idempotency-replayed", b"true")
 
 
@@ -185,7 +187,7 @@ class Endpoint:
         self._limiter = pacer
         self._metrics = metrics
         self._streams = streams
-        self._streaming = 0
+        self._streaming = {False: 0, True: 0}  # by whether they are attachments
         self._methods = {
             route.method: _Prepared(
                 route, _reader(route.query), _reader(route.body, route.immutable)
@@ -293,18 +295,21 @@ class Endpoint:
 
     async def _stream(self, request: _Request, receive: Receive, send: Send) -> None:
         """Send a streamed answer; few at a time, since each reads all records."""
-        if self._streaming >= STREAMS_MAX:
-            raise Overloaded(
-                f"this replica is already streaming {STREAMS_MAX} responses: try again later"
-            )
-        self._streaming += 1
         scope, route = request.scope, request.route
+        is_attachment = route.downloads and not route.ranges
+        limit = ATTACHMENTS_MAX if is_attachment else STREAMS_MAX
+        if self._streaming[is_attachment] >= limit:
+            raise Overloaded(
+                f"this replica is already streaming {limit} responses: try again later"
+            )
+        self._streaming[is_attachment] += 1
         try:
             body = request.prepared.body.body(b"")
             pieces: Any = await route.handler(self._call(self._context, request, body))
             limit_s = route.stall_limit_s or SEND_TIMEOUT_S
             if route.downloads:
-                await send_download(scope, receive, send, pieces, limit_s)
+                send_file = send_download if route.ranges else send_attachment
+                await send_file(scope, receive, send, pieces, limit_s)
                 return
             with_body = scope["method"] != "HEAD"
             await send_streamed(
@@ -320,7 +325,7 @@ class Endpoint:
             scope[ABORT]()
             await until_gone(receive)
         finally:
-            self._streaming -= 1
+            self._streaming[is_attachment] -= 1
 
     async def _read(self, request: _Request) -> Response:
         body = request.prepared.body.body(b"")

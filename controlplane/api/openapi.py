@@ -13,6 +13,7 @@ from controlplane.api.preconditions import IDEMPOTENCY_KEY, KEY_LENGTH_MAX, KEY_
 from controlplane.api.rate_limits import RateClass
 from controlplane.api.route import BASE, Route
 from controlplane.api.schema import Schema, components, input_components, open_enums
+from controlplane.services.context import Permission
 from controlplane.services.etags import IF_MATCH
 from controlplane.services.schemas.image_views import ImageView
 from controlplane.services.schemas.node_views import NodeView
@@ -163,11 +164,11 @@ def _operation(route: Route, schemas: dict[str, Schema]) -> Schema:
             *(_write_headers(route) if route.changes else ()),
             *((_IF_MATCH,) if _stores_document(route) else ()),
             *(_READ_HEADERS if _has_etag(route) and route.method == "GET" else ()),
-            *(_DOWNLOAD_PARAMETERS if route.downloads else ()),
+            *(_DOWNLOAD_PARAMETERS[: None if route.ranges else 1] if route.downloads else ()),
         ],
         "responses": {
             str(route.status): _success(route),
-            **({"206": _success(route)} if route.downloads else {}),
+            **({"206": _success(route)} if route.ranges else {}),
             **_done_at_once(route),
             **_unchanged(route),
             **_problems(route),
@@ -320,8 +321,10 @@ def _problems(route: Route) -> Schema:
         statuses.append("404")
     if route.method != "GET" or route.text.startswith("text/plain"):
         statuses += ["409", "413"]
-    if route.downloads:
-        statuses += ["409", "416"]
+    if route.method == "GET" and (route.downloads or route.permission is Permission.VMS_EXPORT):
+        statuses.append("409")
+    if route.ranges:
+        statuses.append("416")
     if issubclass(route.query, PageQuery):
         statuses.append("410")
     if route.changes or _stores_document(route):

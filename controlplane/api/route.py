@@ -30,7 +30,7 @@ from controlplane.services.resources.deleted_dependents import deletion_notes
 from controlplane.services.resources.named_resources import find_item, get_item
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.batches import BatchOrder
-from controlplane.services.schemas.downloads import Download
+from controlplane.services.schemas.downloads import Attachment, Download
 from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.requests import (
     CreationQuery,
@@ -88,7 +88,8 @@ class Route(Struct, frozen=True, kw_only=True):
     requests count against their sender's limit. ``all_cells``: it reads a whole federation, so the
     handler decides about the tenant that the request names. ``general_dry_run``: its dry run is
     that of ``with_dry_run``. ``stall_limit_s``: how long the client of a stream may read nothing,
-    if not the usual time. ``downloads``: the stream is a file, and the handler returns a Download.
+    if not the usual time. ``downloads``: the stream is a file, and the handler returns a Download
+    if it has ``ranges``, and else an Attachment.
     """
 
     method: str
@@ -119,6 +120,7 @@ class Route(Struct, frozen=True, kw_only=True):
     general_dry_run: bool = False
     stall_limit_s: float | None = None
     downloads: bool = False
+    ranges: bool = False
 
     @property
     def changes(self) -> bool:
@@ -168,8 +170,9 @@ def _route(
         "streams": get_origin(answer) is AsyncGenerator,
         "status": 202 if view is OperationView and method != "GET" else 200,
     }
-    if answer is Download:
+    if answer in (Download, Attachment):
         fields |= {"view": None, "text": BYTES, "streams": True, "downloads": True}
+        fields["ranges"] = answer is Download
     if "handler" not in special:
         fields |= _arguments(method, path, use_case)
     if plan is not None:

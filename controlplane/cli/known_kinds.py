@@ -140,7 +140,8 @@ admission_rule.change admission_rule.create admission_rule.delete admission_rule
 admission_rule.unexempt
 alert_route.create alert_route.delete alert_route.test
 api_key.create api_key.create_admin api_key.delete
-backup.accept backup.delete backup.download backup.export backup.verify
+backup.accept backup.delete backup.download backup.download_files backup.export backup.list_files
+backup.verify
 backup_plan.change backup_plan.create backup_plan.delete
 backup_target.adopt backup_target.copy backup_target.create backup_target.delete
 backup_target.recover backup_target.stop_copy

@@ -24,7 +24,7 @@ from shared.derived.vm_properties import (
     nodes_of,
 )
 from shared.model import Operation, Record, Term, Vm
-from shared.parts.audit import ChainEnd
+from shared.parts.audit import ChainEnd, FieldChange
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 from shared.records.ledger import LEDGER, LedgerEntry, LedgerHead
 from shared.runtime.codec import pack
@@ -185,8 +185,12 @@ class Transaction(RecordView):
         *,
         refused: str = "",
         count: int = 0,
+        changes: tuple[FieldChange, ...] = (),
     ) -> None:
-        """Add an audit record; without a ``tenant`` it is cluster-scoped."""
+        """Add an audit record; without a ``tenant`` it is cluster-scoped.
+
+        ``changes`` describe what no record shows, such as the path of a file that was read.
+        """
         detailed = self._has_audit_level()
         self._history.append(
             AuditRecord(
@@ -200,6 +204,7 @@ class Transaction(RecordView):
                 request_id=by.request_id,
                 account=by.account if detailed else "",
                 address=by.address if detailed else "",
+                changes=changes,
                 refused=refused,
                 count=count,
                 cause=by.cause,
@@ -214,7 +219,9 @@ class Transaction(RecordView):
             entry = self._history[position]
             if isinstance(entry, AuditRecord):
                 changes = describe(self.changes_since(since), entry.object, entry.tenant)
-                self._history[position] = msgspec.structs.replace(entry, changes=changes)
+                self._history[position] = msgspec.structs.replace(
+                    entry, changes=(*entry.changes, *changes)
+                )
                 return
 
     def _has_audit_level(self) -> bool:

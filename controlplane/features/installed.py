@@ -146,6 +146,7 @@ _LISTED: dict[str, OnFirstUse | None] = {
         ),
         sagas=("vm.export", "backup.export", "image.capture"),
     ),
+    "backup_files": OnFirstUse(paths=("backups/*/files",), sagas=("backup.browse",)),
     "peers": OnFirstUse(
         records=(Departure,),
         some_records={Vm: lambda vm: vm.transit is not None},

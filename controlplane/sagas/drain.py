@@ -135,6 +135,8 @@ async def _evacuate(context: StepContext) -> Outcome:
         return Waits("the gateways of routers move first")
     journal = journal_of(operation)
     vms = to_move(journal, node, (stored.record for stored in context.state.vms_on(node.id)))
+    if not vms and node.helpers:
+        return Waits("the helpers that read files from backups are ending")
     if not vms:
         copied = [] if journal.run else copy_actions(context, node)
         return _report_remaining(context, node, copied) if copied else Done(drained)

@@ -31,7 +31,7 @@ from controlplane.scheduler.request import (
     SchedulerSettings,
     load_of_request,
 )
-from controlplane.scheduler.vm_loads import foreign_load, loads_of
+from controlplane.scheduler.vm_loads import foreign_load, helper_load, loads_of
 from controlplane.scheduler.vm_mix import VmMix
 from shared.model import Node, Vm
 from shared.parts.cpu_models import CpuSettings
@@ -176,7 +176,8 @@ class Snapshot(Struct, frozen=True):
         self.nodes[node.id] = empty
         counted = (_counted_once(loads_of(vm), self.nodes) for vm in vms)
         node_loads = [loads[node.id] for loads in (*counted, self.held_loads()) if node.id in loads]
-        view = self.nodes[node.id] = with_loads(empty, [foreign_load(node, vms), *node_loads])
+        node_loads += foreign_load(node, vms), helper_load(node)
+        view = self.nodes[node.id] = with_loads(empty, node_loads)
         if before is not None:
             self._add_sums(before, sign=-1)
         self._add_sums(view, sign=1)
@@ -250,7 +251,10 @@ def build_snapshot(
     for vm in vms:
         if vm.status.node in beside_others:
             beside_others[vm.status.node].append(vm)
-    loads = {node.id: [foreign_load(node, beside_others.get(node.id, ()))] for node in nodes}
+    loads = {
+        node.id: [foreign_load(node, beside_others.get(node.id, ())), helper_load(node)]
+        for node in nodes
+    }
     for vm in vms:
         for node_id, load in _counted_once(loads_of(vm), views).items():
             if node_id in views:

@@ -35,6 +35,7 @@ from shared.derived.vm_properties import (
     keeps_reservation,
 )
 from shared.model import AttemptState, Node, Vm
+from shared.parts.containers import HELPER_MEMORY_MIB
 
 
 def loads_of(vm: Vm) -> dict[str, Load]:
@@ -86,6 +87,11 @@ def foreign_load(node: Node, vms: Iterable[Vm]) -> Load:
         vcpus=max(0, sum(load.vcpus for load in loads) - found.spare_cpus),
         memory_mib=max(0, memory_mib - found.spare_memory_mib),
     )
+
+
+def helper_load(node: Node) -> Load:
+    """Return the load of the guests that read files from backups; they mostly wait."""
+    return Load(memory_mib=node.helpers * memory_needed_mib(HELPER_MEMORY_MIB, 1))
 
 
 def _running_load(vm: Vm, disks_gib: dict[str, int]) -> Load:

@@ -5,7 +5,7 @@ Generated: ``.cache/venv/bin/python -m tests.reference`` writes this module.
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Literal, Unpack
 
 from msgspec import UNSET, UnsetType
@@ -247,3 +247,36 @@ class BackupsResource(Resource):
             {"dry_run": True},
             {"disks": disks},
         ).decode(ExportPlan)
+
+    def get_files(
+        self,
+        backup: str,
+        *,
+        path: str | None = None,
+        limit: int | None = None,
+        cursor: str | None = None,
+    ) -> BackupFilesView:
+        """List a backup's file systems, or a directory in one.
+
+        ``path`` is ``/`` or ``/DISK`` for the file systems, or ``/DISK/FILE-SYSTEM/…``.
+
+        ``GET /api/v1/backups/{backup}/files``
+        """
+        return self._calls.send(
+            "GET",
+            f"/api/v1/backups/{segment(backup)}/files",
+            {"path": path, "limit": limit, "cursor": cursor},
+        ).decode(BackupFilesView)
+
+    def get_files_content(self, backup: str, *, path: str | None = None) -> Iterator[bytes]:
+        """Download a file from a backup, or a directory as a tar archive.
+
+        ``path`` is ``/DISK/FILE-SYSTEM/…``, as a listing has it.
+
+        ``GET /api/v1/backups/{backup}/files/content``
+        """
+        return self._calls.download(
+            f"/api/v1/backups/{segment(backup)}/files/content",
+            {"path": path},
+            "application/octet-stream",
+        )

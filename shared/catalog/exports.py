@@ -1,4 +1,4 @@
-"""Describes exports, and images that are made from VMs."""
+"""Describes exports, files of backups, and images that are made from VMs."""
 
 from shared.catalog.entries import Audited, Routine
 
@@ -6,5 +6,5 @@ ENTRIES = (
     Routine("vm.exported", "was exported"),
     Audited("vm", "export download capture"),
     Routine("backup.exported", "was exported"),
-    Audited("backup", "export download"),
+    Audited("backup", "export download list_files download_files"),
 )

@@ -140,3 +140,20 @@ class FetchJournal(Struct, frozen=True, kw_only=True, tag="fetch_copy", gc=False
     to: str
     at: datetime
     former_vault: str = ""
+
+
+class BrowseJournal(Struct, frozen=True, kw_only=True, tag="browse", gc=False):
+    """The helper that reads files from the ``disks`` of a backup. It counts in the ``helpers`` of
+    its ``node`` until it ``has_ended``.
+    """
+
+    target: str
+    vm: str
+    backup: str
+    disks: tuple[str, ...]
+    node: str = ""
+    has_ended: bool = False
+
+    @property
+    def may_run(self) -> bool:
+        return bool(self.node) and not self.has_ended

@@ -2,7 +2,13 @@
 
 from __future__ import annotations
 
-from shared.journals.backups import BackupJournal, FetchJournal, RestoreJournal, VerifyJournal
+from shared.journals.backups import (
+    BackupJournal,
+    BrowseJournal,
+    FetchJournal,
+    RestoreJournal,
+    VerifyJournal,
+)
 from shared.journals.clones import CloneJournal
 from shared.journals.exports import ExportJournal
 from shared.journals.fencing import FenceJournal, PoolFenceJournal
@@ -42,4 +48,5 @@ Journal = (
     | PoolFenceJournal
     | WatchdogTestJournal
     | FetchJournal
+    | BrowseJournal
 )

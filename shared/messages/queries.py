@@ -36,6 +36,7 @@ class QueryKind(OpenEnum):
     BOOT = "boot"  # answered with the id of the node's boot; the same
     MARKS = "marks"  # ``ClusterMarks`` to keep, or none to read them; from schema level 7 on
     WATCHDOG = "watchdog"  # JSON for and from ``novacron_watchdog``; the same
+    BROWSE = "browse"  # an order of ``shared/messages/browse_orders.py``; the same
     UNKNOWN = "unknown"
 
 

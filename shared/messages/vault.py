@@ -103,6 +103,7 @@ class OfferDisks(Struct, frozen=True, kw_only=True, tag="offer"):
     guest and after each cut, so a token admits any number of connections, also at the same time.
     ``allow_damaged``: also disks that have lost data, with zeros in its place.
     ``for_export``: a replica reads the disks, and the offer soon ends unless it is polled or read.
+    ``expires``: it ends as soon, but a node reads them. A vault of 0.7 keeps it for a week.
     """
 
     target: str
@@ -112,6 +113,7 @@ class OfferDisks(Struct, frozen=True, kw_only=True, tag="offer"):
     disks: tuple[str, ...]
     allow_damaged: bool = False
     for_export: bool = False
+    expires: bool = False
 
 
 class VerifyBackup(Struct, frozen=True, kw_only=True, tag="verify"):

@@ -17,6 +17,8 @@ from shared.text.names import Name
 from shared.text.units import KIB, MIB
 
 KERNEL, INITRD = "container-kernel", "container-initrd"
+# With the same kernel, it makes the helper that reads files from backups.
+HELPER_INITRD, HELPER_MEMORY_MIB = "container-files-initrd", 384
 CMDLINE = "console=ttyS0 quiet cryptomgr.notests"
 # The kernel and the init need about half of it.
 MEMORY_MIB_MIN = 128

@@ -26,7 +26,6 @@ from types import TracebackType
 
 from msgspec import Struct
 
-from agent.containers import __main__ as builder
 from controlplane.admin.cell_files import CellFiles
 from shared.runtime.clock import SystemClock
 from tests.contract.agent_guest import ensure_agent_guest
@@ -35,6 +34,7 @@ from tests.lab.api import LabApi
 from tests.lab.capabilities import restore_capabilities
 from tests.lab.configs import CELL_DIR, Replica
 from tests.lab.etcd import Member
+from tests.lab.guests.container_artefacts import container_artefacts
 from tests.lab.guests.guest_image import ensure_guest_artefacts
 from tests.lab.layout import LabError
 from tests.lab.link import SupervisorLink
@@ -46,7 +46,6 @@ from tests.lab.supervisor import Program
 from tests.lab.vault import LabVault
 from tests.lab.watchdog import daemon
 from tests.lab.watchdog.arbiter import Arbiter
-from tests.machine_cache import cached
 
 COMMANDS = (
     *("etcd", "ip", "libvirtd", "nft", "nsenter", "qemu-system-x86_64", "setpriv", "unshare"),
@@ -276,8 +275,7 @@ class Lab:
     def _guest(self) -> Path:
         with _Step(self._say, "guest image"):
             if self.plan.containers:
-                sources = sorted(Path(builder.__file__).parent.glob("guest/*"))
-                return cached("container-guest", [*sources, Path(builder.__file__)], builder.build)
+                return container_artefacts()
             if not self.plan.guest_agent:
                 return ensure_guest_artefacts()
             directory = layout.STATE_DIR / "artefacts"

@@ -173,6 +173,7 @@ def _method(
     """``fixed`` has the parameters of the query that the method sets itself."""
     full_name = f"{name_of(route)[0]}.{name}"
     hidden = HIDDEN if "dry_run" in fixed else HIDDEN | {"replaces"}
+    hidden -= set() if is_paged(route) else {"cursor"}
     asked = [field for field in fields(route.query) if field.name not in hidden]
     names = [f"{parameter(part)}: str" for part in re.findall(r"{(\w+)}", route.path)]
     keywords = [declaration(field, "inputs.") for field in fields(route.body)]

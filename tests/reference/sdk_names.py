@@ -61,7 +61,8 @@ def name_of(route: Route) -> tuple[str, str]:
 
 
 def is_paged(route: Route) -> bool:
-    return "cursor" in route.query.__struct_fields__
+    """Return whether the method collects all pages; those of a backup's files have more to say."""
+    return "cursor" in route.query.__struct_fields__ and not route.path.endswith("/files")
 
 
 def is_list(route: Route) -> bool:

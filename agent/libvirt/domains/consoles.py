@@ -59,7 +59,7 @@ class LibvirtConsoles:
         ours = await self._link.act(
             functools.partial(_open_graphics, name=name, generation=generation)
         )
-        return GraphicsEnd(*await asyncio.open_unix_connection(sock=ours, limit=PART_BYTES_MAX))
+        return SocketEnd(*await asyncio.open_unix_connection(sock=ours, limit=PART_BYTES_MAX))
 
     async def screenshot(self, name: str, generation: int) -> bytes:
         return await self._link.read_job(
@@ -67,14 +67,22 @@ class LibvirtConsoles:
         )
 
 
-class GraphicsEnd:
-    def __init__(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+class SocketEnd:
+    """A socket of QEMU."""
+
+    def __init__(
+        self,
+        reader: asyncio.StreamReader,
+        writer: asyncio.StreamWriter,
+        part_bytes: int = PART_BYTES_MAX,
+    ) -> None:
+        self._part_bytes = part_bytes
         self._reader = reader
         self._writer = writer
 
     async def read(self) -> bytes:
         with contextlib.suppress(OSError):
-            return await self._reader.read(PART_BYTES_MAX)
+            return await self._reader.read(self._part_bytes)
         return b""
 
     async def write(self, data: bytes) -> None:

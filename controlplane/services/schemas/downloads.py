@@ -1,4 +1,4 @@
-"""Defines what a use case returns for a file that clients download in ranges."""
+"""Defines what a use case returns for a file that clients download."""
 
 from __future__ import annotations
 
@@ -14,3 +14,14 @@ class Download(Struct, frozen=True, kw_only=True):
     size_bytes: int
     sha256: str
     read: Callable[[int, int], AsyncGenerator[bytes]]
+
+
+class Attachment(Struct, frozen=True, kw_only=True):
+    """Content that is made while it is sent, so it has no ranges, and perhaps no known size.
+
+    ``name`` is printable. ``pieces`` holds resources until it is closed.
+    """
+
+    name: str
+    size_bytes: int | None
+    pieces: AsyncGenerator[bytes]

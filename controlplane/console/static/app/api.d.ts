@@ -413,6 +413,7 @@ export interface Answers {
   "POST /backups/{}/actions/export": OperationView | ExportPlan;
   "POST /vms/{}/actions/create-image": OperationView | CapturePlan;
   "POST /vms/{}/actions/create-template": OperationView | CapturePlan;
+  "GET /backups/{}/files": BackupFilesView;
   "POST /peers/{}/actions/migrate": OperationView | PeerMigrationPlan;
   "POST /vms/{}/actions/reclaim": VmView;
   "POST /peer-tokens": PeerTokenView;
@@ -954,6 +955,48 @@ export interface BackupFailure {
   code: string;
   detail: string;
   count: number;
+}
+
+/**
+ * `path` has the disk, and a partition's number (0 for a whole disk) or a logical volume.
+ * `reason` says why it cannot be read; it is empty if it can.
+ */
+export interface BackupFileSystemView {
+  path: string;
+  type: string;
+  label: string;
+  size_bytes: number;
+  reason: string;
+}
+
+/**
+ * `name`, `path` and a symbolic link's `target` are printable: other bytes are written as a
+ * backslash, an x and two hexadecimal digits, and a backslash is doubled. `mode` is octal.
+ */
+export interface BackupFileView {
+  name: string;
+  path: string;
+  type: FileType;
+  size_bytes: number;
+  modified_at: string;
+  mode: string;
+  uid: number;
+  gid: number;
+  target: string;
+}
+
+/**
+ * `file_systems` are those below `path`, or the one that has it. `entry` is the file or
+ * directory at `path`, after following symbolic links. `items` are a directory's entries in the
+ * order of their bytes, and `next_cursor` leads to more of them.
+ */
+export interface BackupFilesView {
+  path: string;
+  file_systems: BackupFileSystemView[];
+  entry: BackupFileView | null;
+  items: BackupFileView[];
+  next_cursor: string | null;
+  notes: string[];
 }
 
 /**
@@ -2807,6 +2850,8 @@ export interface Figures {
   memory_pressure_percent: number;
   io_pressure_percent: number;
 }
+
+export type FileType = "directory" | "file" | "other" | "symlink";
 
 /** All findings as of `at`, the worst first. */
 export interface FindingList {

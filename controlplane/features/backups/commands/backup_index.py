@@ -13,7 +13,7 @@ from controlplane.commands.upgrade import REVIEW_LEVEL, has_level, require_level
 from controlplane.features.backups.anomaly import accepted, judged, unheld_ids
 from shared.derived.backup_coverage import is_outlier, open_outliers
 from shared.errors import NotFound, StateConflict
-from shared.journals.backups import RestoreJournal, VerifyJournal
+from shared.journals.backups import BrowseJournal, RestoreJournal, VerifyJournal
 from shared.journals.exports import ExportJournal
 from shared.model import Operation, Problem, Vm
 from shared.records.backups import (
@@ -28,7 +28,7 @@ from shared.records.backups import (
 from shared.text.units import MIB
 
 # The journals of operations that may read a backup, which must not be deleted meanwhile.
-ReadingJournal = RestoreJournal | VerifyJournal | ExportJournal
+ReadingJournal = RestoreJournal | VerifyJournal | ExportJournal | BrowseJournal
 
 
 class Source(Struct, frozen=True, kw_only=True):

@@ -75,7 +75,10 @@ RESPONSE_HEADERS = {
 # Those of a file that is downloaded.
 DOWNLOAD_HEADERS = {
     "accept-ranges": re.compile("bytes"),
-    "content-disposition": re.compile('attachment; filename="[a-z0-9.-]{1,63}[.](qcow2|raw|iso)"'),
+    "content-disposition": re.compile(
+        'attachment; filename(="[a-z0-9.-]{1,63}[.](qcow2|raw|iso)"'
+        "|[*]=UTF-8''[A-Za-z0-9%._~-]{1,2400})"
+    ),
     "content-length": re.compile("[0-9]{1,18}"),
     "content-range": re.compile("bytes [0-9]{1,18}-[0-9]{1,18}/[0-9]{1,18}"),
 }
@@ -175,7 +178,7 @@ class _Proxy:
                 return
             self._is_event_stream = head.content_type == EVENT_STREAM.encode()
             is_endless = head.status == HTTPStatus.OK and (self._is_event_stream or route.streams)
-            is_endless |= route.downloads and head.status == HTTPStatus.PARTIAL_CONTENT
+            is_endless |= route.ranges and head.status == HTTPStatus.PARTIAL_CONTENT
             pieces, body = response.body(), bytearray()
             while not is_endless and len(body) <= BUFFERED_BYTES_MAX:
                 if (piece := await anext(pieces, None)) is None:

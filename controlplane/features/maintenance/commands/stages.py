@@ -163,6 +163,8 @@ class SuspendHa(_Step, frozen=True, kw_only=True):
         is_idle = node.unreachable_since is None and not transaction.operations_on(node.id)
         if not is_idle or node.state is not NodeState.READY or not node.cordoned:
             raise StateConflict(f"{node.name!r} is unreachable, or has an open operation")
+        if node.helpers:
+            raise StateConflict("the helpers that read files from backups are ending")
         forced = sorted(
             vm.name
             for vm in transaction.vms_on(node.id)

@@ -1,0 +1,174 @@
+"""Finds the file systems on the helper's disks, and mounts them.
+
+The disks are read-only. Each gets a snapshot of the device mapper in compressed memory, which takes
+the writes of LVM and of journal replay, so nothing of a backup is stored on the node.
+"""
+
+from __future__ import annotations
+
+import fcntl
+import re
+import threading
+from pathlib import Path
+
+from agent.browse.guest.files import Failure, FileSystem
+from agent.browse.guest.system import KernelLog, load_modules, run
+from shared.backup_files import frames
+
+SECTOR = 512
+# Each read is split into chunks, and each write copies one.
+CHUNK_SECTORS = 128
+OVERLAY_SIZE, OVERLAY_MEMORY = "1G", "192M"
+READ_AHEAD_KIB = 2048
+LVM = "LVM2_member"
+_LOOP_SET_FD, _LOOP_CTL_GET_FREE = 0x4C00, 0x4C82
+
+# By blkid's type: the type for mount, and its options. A superblock may ask for a panic on errors.
+_EXT4 = "ext4", "errors=remount-ro"
+_MOUNTS = {
+    "ext2": _EXT4,
+    "ext3": _EXT4,
+    "ext4": _EXT4,
+    "xfs": ("xfs", "nouuid"),
+    # The top level has all subvolumes.
+    "btrfs": ("btrfs", "subvolid=5"),
+    "vfat": ("vfat", "utf8,tz=UTC"),
+    "exfat": ("exfat", "iocharset=utf8"),
+    "ntfs": ("ntfs", "norecover"),
+}
+_REASONS = {
+    "": "it has no known file system",
+    "swap": "it is swap space",
+    "crypto_LUKS": "it is encrypted with LUKS",
+    "BitLocker": "it is encrypted with BitLocker",
+    "linux_raid_member": "it is part of a software RAID, which is not supported",
+    "zfs_member": "ZFS is not supported",
+}
+
+
+class Disks:
+    def __init__(self, log: KernelLog) -> None:
+        """Scan all disks. Raises Failure, OSError."""
+        self.file_systems: list[FileSystem] = []
+        self._log = log
+        self._lock = threading.Lock()
+        # Only Btrfs may have several devices, which have the same UUID.
+        self._devices: dict[FileSystem, list[str]] = {}
+        self._btrfs: dict[str, FileSystem] = {}
+        self._mounted: dict[FileSystem, bytes] = {}
+        for disk, name, size in _map_partitions():
+            self._add(FileSystem(disk, name, size), f"/dev/mapper/part{disk}p{name}")
+        if members := {self._devices[it][0]: it for it in self.file_systems if it.kind == LVM}:
+            self._add_logical_volumes(members)
+        self.file_systems.sort(key=lambda it: it.disk)
+        for device in Path("/sys/block").glob("dm-*"):
+            (device / "queue/read_ahead_kb").write_text(str(READ_AHEAD_KIB))
+
+    def mount(self, found: FileSystem) -> bytes:
+        """Implement ``mount`` of ``Files``."""
+        if found not in self._mounted:
+            with self._lock:
+                if found not in self._mounted:
+                    self._mounted[found] = self._mount(found)
+        return self._mounted[found]
+
+    def _mount(self, found: FileSystem) -> bytes:
+        (kind, options), (device, *others) = _MOUNTS[found.kind], self._devices[found]
+        point = Path(f"/mnt/{self.file_systems.index(found)}")
+        point.mkdir(parents=True, exist_ok=True)
+        load_modules(kind)
+        options = ",".join(("ro", options, *(f"device={other}" for other in others)))
+        program = ("ntfs-3g",) if kind == "ntfs" else ("mount", "-t", kind)
+        self._log.read()
+        self._log.last = ""
+        status, output = run(*program, "-o", options, device, str(point))
+        if status:
+            self._log.read()
+            why = self._log.last or output.partition("\n")[0]
+            found.reason = f"it cannot be mounted: {why}"
+            raise Failure(frames.UNREADABLE, found.reason)
+        return bytes(point)
+
+    def _add(self, found: FileSystem, device: str) -> None:
+        lines = run("blkid", "--probe", "--output", "udev", device)[1].splitlines()
+        facts = dict(line.partition("=")[::2] for line in lines)
+        found.kind, label = facts.get("ID_FS_TYPE", ""), facts.get("ID_FS_LABEL_ENC", "")
+        found.label = re.sub(r"\\x([0-9a-f]{2})", lambda it: chr(int(it[1], 16)), label)
+        if found.kind not in _MOUNTS:
+            found.reason = _REASONS.get(found.kind, "this type of file system is not supported")
+        if found.kind == "btrfs":
+            first = self._btrfs.setdefault(facts.get("ID_FS_UUID", ""), found)
+            if first is not found:
+                self._devices[first].append(device)
+                found.reason = "it is a further device of a Btrfs file system"
+        self._devices[found] = [device]
+        self.file_systems.append(found)
+
+    def _add_logical_volumes(self, members: dict[str, FileSystem]) -> None:
+        """List each logical volume at the first disk of its group, in place of the members."""
+        volumes = _report("lvs", "vg_uuid,lv_dm_path,lv_size,lv_role,lv_layout")
+        if any(layout not in ("linear", "striped") for *_, layout in volumes):
+            load_modules("lvm")
+        output = run("lvm", "vgchange", "-qq", "-ay", "--sysinit", "--ignoreactivationskip")[1]
+        why = "LVM cannot activate it" + (f": {output.splitlines()[0]}" if output else "")
+        groups = dict(_report("pvs", "pv_name,vg_uuid"))
+        disks: dict[str, int] = {}
+        for device, member in members.items():
+            if any(group == groups.get(device) for group, *_ in volumes):
+                disks.setdefault(groups[device], member.disk)
+                self.file_systems.remove(member)
+            member.reason = "it has no logical volumes" if device in groups else why
+        for group, path, size, role, _ in volumes:
+            if role.startswith("public") and group in disks:
+                found = FileSystem(disks[group], path.rpartition("/")[2], int(size))
+                if Path(path).exists():
+                    self._add(found, path)
+                else:
+                    found.reason = why
+                    self.file_systems.append(found)
+
+
+def _report(command: str, fields: str) -> list[list[str]]:
+    options = ("--noheadings", "--separator=|", "--units=b", "--nosuffix", "-o", fields)
+    rows = (line.strip().split("|") for line in run("lvm", command, *options)[1].splitlines())
+    return [row for row in rows if len(row) == len(fields.split(","))]
+
+
+def _map_partitions() -> list[tuple[int, str, int]]:
+    """Map each partition over its disk's overlay. Return their disks, numbers and sizes."""
+    snapshots, tables, found = [], [], []
+    disks = {int((it / "serial").read_text()): it for it in Path("/sys/block").glob("vd*")}
+    for disk, path in sorted(disks.items()):
+        sectors = _number(path / "size")
+        table = f"0 {sectors} snapshot /dev/{path.name} {_new_overlay()} N {CHUNK_SECTORS}"
+        snapshots.append(f"disk{disk},,,rw,{table}")
+        partitions = sorted(
+            tuple(_number(it / name) for name in ("partition", "start", "size"))
+            for it in path.glob("vd*")
+        )
+        for number, start, length in partitions or [(0, 0, sectors)]:
+            if length > 2:  # An extended partition has only a table.
+                table = f"0 {length} linear /dev/mapper/disk{disk} {start}"
+                tables.append(f"part{disk}p{number},,,rw,{table}")
+                found.append((disk, str(number), length * SECTOR))
+    for devices in filter(None, (snapshots, tables)):
+        status, output = run("dmsetup", "create", "--concise", ";".join(devices))
+        if status:
+            raise Failure(frames.UNREADABLE, f"its disks cannot be mapped: {output}")
+    return found
+
+
+def _new_overlay() -> str:
+    """Return a loop device on zram, whose own sectors of 4 KiB most file systems would refuse."""
+    name = "zram" + Path("/sys/class/zram-control/hot_add").read_text().strip()
+    Path("/sys/block", name, "disksize").write_text(OVERLAY_SIZE)
+    Path("/sys/block", name, "mem_limit").write_text(OVERLAY_MEMORY)
+    with Path("/dev/loop-control").open("rb") as control:
+        path = Path(f"/dev/loop{fcntl.ioctl(control, _LOOP_CTL_GET_FREE)}")
+    with path.open("r+b") as loop, Path("/dev", name).open("r+b") as memory:
+        fcntl.ioctl(loop, _LOOP_SET_FD, memory.fileno())
+    return str(path)
+
+
+def _number(path: Path) -> int:
+    return int(path.read_text())

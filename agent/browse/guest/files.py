@@ -1,0 +1,234 @@
+"""Answers requests to list and to read the files of mounted file systems."""
+
+# ruff: noqa: PTH112, PTH114, PTH115 (names are bytes, which pathlib does not take)
+from __future__ import annotations
+
+import bisect
+import errno
+import os
+import stat
+from collections.abc import Callable, Iterator, Sequence
+
+from shared.backup_files import frames
+from shared.backup_files.frames import json_frame
+
+# Their names take about 100 MiB of the helper's memory.
+NAMES_MAX = 1_000_000
+# As in Linux.
+LINKS_MAX = 40
+# A smaller file is read whole, which saves looking for its holes.
+SPARSE_BYTES_MIN = 1024 * 1024
+
+
+class Failure(Exception):
+    """``found`` is the number of a path's names that lead to a directory."""
+
+    def __init__(self, code: str, detail: str = "", found: int = 0) -> None:
+        super().__init__(detail)
+        self.fields = {"code": code, "detail": detail, "found": found}
+
+
+class FileSystem:
+    """``disk`` is a position among the helper's disks. ``reason`` says why it cannot be read."""
+
+    def __init__(
+        self, disk: int, name: str, size: int, kind: str = "", label: str = "", reason: str = ""
+    ) -> None:
+        self.disk, self.name, self.size = disk, name, size
+        self.kind, self.label, self.reason = kind, label, reason
+
+
+class Files:
+    """``mount`` returns where a file system is mounted, or raises Failure.
+
+    ``watch`` returns a check that raises Failure if the kernel has reported an error since.
+    """
+
+    def __init__(
+        self,
+        file_systems: Sequence[FileSystem],
+        mount: Callable[[FileSystem], bytes],
+        watch: Callable[[], Callable[[], None]],
+    ) -> None:
+        self._file_systems, self._mount, self._watch = file_systems, mount, watch
+        # The directory whose pages are being listed, and its names.
+        self._listed: tuple[bytes, list[bytes]] = b"", []
+
+    def answer(self, path: Sequence[str], after: str = "", limit: int = 0) -> Iterator[bytes]:
+        """Yield the frames of a listing, or without a ``limit`` of a download.
+
+        ``path`` is a disk's position, the name of a file system there, and the names in that.
+        """
+        check, end = self._watch(), {}
+        try:
+            yield from self._answer(path, after.encode("latin-1"), limit)
+        except Failure as failure:
+            end = failure.fields
+        except OSError as error:
+            name = os.fsencode(error.filename or "").rpartition(b"/")[2].decode("latin-1")
+            end = Failure(frames.UNREADABLE, f"{name}: {error.strerror}".lstrip(": ")).fields
+        try:
+            # ext4 skips a directory block that it cannot read, so even "not found" needs this.
+            check()
+        except Failure as failure:
+            end = failure.fields
+        if end.get("code") not in (None, frames.NOT_FOUND):
+            self._listed = b"", []
+        yield json_frame(frames.END, end)
+
+    def _answer(self, path: Sequence[str], after: bytes, limit: int) -> Iterator[bytes]:
+        place = list(path[:2])
+        found = [it for it in self._file_systems if [str(it.disk), it.name][: len(place)] == place]
+        yield from (json_frame(frames.FILE_SYSTEM, vars(it)) for it in found)
+        if len(place) < 2:
+            return
+        if not found:
+            raise Failure(frames.NOT_FOUND, found=1)
+        if found[0].reason:
+            raise Failure(frames.UNREADABLE, found[0].reason)
+        file = _resolve(self._mount(found[0]), [name.encode("latin-1") for name in path[2:]])
+        if not limit:
+            yield from _tree(file)
+            return
+        status = os.lstat(file)
+        yield _entry(file, status, 0)
+        if stat.S_ISDIR(status.st_mode):
+            listed = self._listed
+            if listed[0] != file or not after:
+                listed = self._listed = file, _names(file)
+            first = bisect.bisect_right(listed[1], after)
+            for name in listed[1][first : first + limit]:
+                yield _entry(child := b"%s/%s" % (file, name), os.lstat(child), 1)
+
+
+def _resolve(root: bytes, names: list[bytes]) -> bytes:
+    """Return a file's path without symbolic links, which never lead out of their file system.
+
+    A last link that leads nowhere is the result itself. Raises Failure.
+    """
+    here: list[bytes] = []
+    for position, name in enumerate(names):
+        if (found := _follow(root, here, name)) is None:
+            link = b"/".join((root, *here, name))
+            if position == len(names) - 1 and os.path.islink(link):
+                return link
+            is_directory = os.path.isdir(b"/".join((root, *here)))
+            raise Failure(frames.NOT_FOUND, found=position + (2 if is_directory else 1))
+        here = found
+    return b"/".join((root, *here))
+
+
+def _follow(root: bytes, start: list[bytes], name: bytes) -> list[bytes] | None:
+    here, left, links = list(start), [name], 0
+    while left:
+        if (name := left.pop()) in (b"", b".", b".."):
+            here = here[:-1] if name == b".." else here
+            continue
+        path = b"/".join((root, *here, name))
+        try:
+            is_link = stat.S_ISLNK(os.lstat(path).st_mode)
+        except OSError as error:
+            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EILSEQ):
+                return None
+            raise
+        if not is_link:
+            here.append(name)
+            continue
+        if (links := links + 1) > LINKS_MAX:
+            return None
+        target = _target(path, root)
+        here = [] if target.startswith(b"/") else here
+        left += reversed(target.split(b"/"))
+    return here
+
+
+def _target(link: bytes, root: bytes) -> bytes:
+    """ntfs-3g puts its mount point before the target of a junction."""
+    target = os.readlink(link)
+    return target.removeprefix(root) if target.startswith(root + b"/") else target
+
+
+def _names(directory: bytes) -> list[bytes]:
+    names = []
+    with os.scandir(directory) as entries:
+        for entry in entries:
+            names.append(entry.name)
+            if len(names) > NAMES_MAX:
+                detail = f"a directory has more than {NAMES_MAX:,} entries"
+                raise Failure(frames.UNREADABLE, detail)
+    names.sort()
+    return names
+
+
+def _entry(
+    path: bytes, status: os.stat_result, depth: int, extents: Sequence[tuple[int, int]] = ()
+) -> bytes:
+    fields = {
+        "name": path.rpartition(b"/")[2].decode("latin-1") if depth else "",
+        "depth": depth,
+        "mode": status.st_mode,
+        "size": status.st_size if stat.S_ISREG(status.st_mode) else 0,
+        "mtime": status.st_mtime_ns // 10**9,
+        "uid": status.st_uid,
+        "gid": status.st_gid,
+        "target": os.readlink(path).decode("latin-1") if stat.S_ISLNK(status.st_mode) else "",
+        "extents": extents,
+    }
+    return json_frame(frames.ENTRY, fields)
+
+
+def _tree(top: bytes) -> Iterator[bytes]:
+    """Yield a file, or a directory with all below it, depth first and in the order of names."""
+    parent, _, name = top.rpartition(b"/")
+    levels = [(parent, iter([name]))]
+    while levels:
+        directory, names = levels[-1]
+        if (name := next(names, b"")) == b"":
+            levels.pop()
+            continue
+        path, depth = b"%s/%s" % (directory, name), len(levels) - 1
+        status = os.lstat(path)
+        if stat.S_ISREG(status.st_mode):
+            yield from _file(path, status, depth)
+            continue
+        yield _entry(path, status, depth)
+        if stat.S_ISDIR(status.st_mode):
+            levels.append((path, iter(_names(path))))
+
+
+def _file(path: bytes, status: os.stat_result, depth: int) -> Iterator[bytes]:
+    file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
+    try:
+        extents = _extents(file, status.st_size)
+        yield _entry(path, status, depth, extents)
+        for start, length in extents:
+            offset, end = start, start + length
+            while offset < end:
+                data = os.pread(file, min(end - offset, frames.PAYLOAD_BYTES_MAX), offset)
+                if not data:
+                    raise OSError(errno.EIO, "it is shorter than its size")
+                offset += len(data)
+                yield frames.frame(frames.DATA, data)
+    except OSError as error:
+        raise OSError(error.errno, error.strerror, path) from error
+    finally:
+        os.close(file)
+
+
+def _extents(file: int, size: int) -> list[tuple[int, int]]:
+    """Return offset and length of each part of a file that is no hole."""
+    if size < SPARSE_BYTES_MIN:
+        return [(0, size)] if size else []
+    extents: list[tuple[int, int]] = []
+    end = 0
+    while end < size:
+        try:
+            start = os.lseek(file, end, os.SEEK_DATA)
+        except OSError as error:
+            if error.errno == errno.ENXIO:
+                break
+            raise
+        is_last = len(extents) == frames.EXTENTS_MAX - 1
+        end = size if is_last else min(os.lseek(file, start, os.SEEK_HOLE), size)
+        extents.append((start, end - start))
+    return extents

@@ -1,0 +1,1 @@
+"""Lists and downloads single files of backups; see README.md."""

@@ -1,0 +1,9 @@
+"""Registers the listing and downloading of single files from backups."""
+
+from __future__ import annotations
+
+from controlplane.feature import Feature
+from controlplane.features.backup_files.routes import ROUTES
+from controlplane.features.backup_files.sagas import BROWSING
+
+FEATURE = Feature(name="backup_files", requires=("backups",), routes=ROUTES, sagas=(BROWSING,))

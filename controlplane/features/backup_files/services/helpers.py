@@ -1,0 +1,193 @@
+"""Sends a request to a backup's helper, which it starts if necessary, and yields the answer."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import json
+import logging
+from collections.abc import AsyncGenerator
+
+from msgspec import Struct
+
+from controlplane.features.backup_files.answers import Answer, End, Part, as_text
+from controlplane.features.backup_files.commands import (
+    REMEDY,
+    SERVE,
+    RequestFiles,
+    is_wanted,
+    journal_of,
+)
+from controlplane.features.backup_files.errors import (
+    FilesUnreadable,
+    HelperFailed,
+    HelperStarting,
+    PathNotFound,
+)
+from controlplane.features.backups.commands.backup_index import Source
+from controlplane.features.backups.services.backup_list import find_backup
+from controlplane.ports.agent_streams import AgentStream, AgentStreams
+from controlplane.services.authentication import still_holds
+from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.history.operations import any_operation
+from controlplane.services.operation_starts import check_capacity
+from shared.backup_files import frames
+from shared.backup_files.names import escaped, unescaped
+from shared.errors import (
+    Disconnected,
+    FieldError,
+    Forbidden,
+    NotFound,
+    Unauthenticated,
+    Unavailable,
+    ValidationFailed,
+)
+from shared.messages.backup_orders import STALL_LIMIT_S
+from shared.messages.browse_orders import AskHelper
+from shared.messages.queries import Query, QueryKind
+from shared.model import Operation
+from shared.records.backups import Backup
+from shared.runtime.codec import pack
+
+log = logging.getLogger(__name__)
+
+# A helper usually boots within this time. It is below the timeouts of clients and proxies.
+START_WAIT_S = 20.0
+RIGHTS_PERIOD_S = 1.0
+
+
+class Wanted(Struct, frozen=True):
+    """A path in a backup: its disk, its file system, and the names there."""
+
+    source: Source
+    backup: Backup
+    names: tuple[bytes, ...]
+
+    def path(self, count: int | None = None) -> str:
+        return "/" + "/".join(map(escaped, self.names[:count]))
+
+
+async def find_path(context: Context, principal: Principal, reference: str, path: str) -> Wanted:
+    """Raises NotFound, PathNotFound, ValidationFailed."""
+    series, backup = await find_backup(context, principal, reference)
+    names = tuple(name for name in unescaped(path).split(b"/") if name not in (b"", b"."))
+    if not path.startswith("/") or b".." in names or any(0 in name for name in names):
+        message = "must be an absolute path without '..' or NUL, such as /root/2/etc/fstab"
+        raise ValidationFailed((FieldError("/path", "bad_format", message),))
+    wanted = Wanted(Source(series=series.id, backup=backup.id), backup, names)
+    if names and escaped(names[0]) not in backup.disks:
+        disks = ", ".join(f"/{disk}" for disk in backup.disks)
+        raise PathNotFound(
+            f"{backup.id} has no {wanted.path()}: a path begins with a disk ({disks}) and a file "
+            "system, which the listing of / shows"
+        )
+    return wanted
+
+
+async def ask_helper(
+    context: Context, principal: Principal, wanted: Wanted, answer: Answer, **page: object
+) -> AsyncGenerator[Part]:
+    """Yield the parts of a listing's ``page``, or else of a download, without the end.
+
+    Raises the errors of ``errors.py``, Forbidden, and what committing raises.
+    """
+    check_capacity(context)
+    path, by = wanted.path(), principal.author
+    command = RequestFiles(source=wanted.source, path=path, is_download=not page, by=by)
+    operation = await _serving(context, await context.execute(command))
+    names = [name.decode("latin-1") for name in wanted.names]
+    names[:1] = [str(journal_of(operation).disks.index(disk)) for disk in names[:1]]
+    request = json.dumps({"path": names, **page}).encode()
+    stream = await _connect(context, operation, request, is_download=not page)
+    keepalives = asyncio.create_task(_stay_alive(stream))
+    loop = asyncio.get_running_loop()
+    checked_s = loop.time()
+    try:
+        while piece := await _receive(stream):
+            if loop.time() - checked_s > RIGHTS_PERIOD_S and context.is_current():
+                checked_s = loop.time()
+                if not still_holds(context, principal, Permission.VMS_EXPORT):
+                    raise Forbidden(f"{principal.name} may no longer read files from backups")
+            for part in answer.feed(piece):
+                if isinstance(part, End):
+                    _check(part, wanted)
+                    return
+                yield part
+        raise HelperFailed(
+            f"the helper has ended before its answer: try again, or see "
+            f"novacron op show {operation.id}"
+        )
+    finally:
+        keepalives.cancel()
+        stream.close()
+
+
+async def _serving(context: Context, operation_id: str) -> Operation:
+    """Return an operation once its helper takes requests."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(START_WAIT_S):
+            while (operation := context.state.find(Operation, operation_id)) and is_wanted(
+                operation
+            ):
+                if operation.phase == SERVE:
+                    return operation
+                await context.state.changes.wait()
+    operation = context.state.find(Operation, operation_id)
+    operation = operation or await any_operation(context, operation_id)
+    fault = None if operation is None else operation.error
+    if fault is not None and fault.code != "interrupted":
+        raise HelperFailed(fault.detail)
+    raise HelperStarting("the backup's helper is starting: repeat the request")
+
+
+async def _connect(
+    context: Context, operation: Operation, request: bytes, *, is_download: bool
+) -> AgentStream:
+    def query(address: str, token: str) -> Query:
+        order = AskHelper(
+            work=operation.id,
+            request=request,
+            is_download=is_download,
+            address=address,
+            token=token,
+        )
+        return Query(
+            id=context.new_id("ask"),
+            kind=QueryKind.BROWSE,
+            vm_id="",
+            domain_name="",
+            payload=pack(order),
+        )
+
+    try:
+        return await context.ports[AgentStreams].connect(journal_of(operation).node, query)
+    except (NotFound, Unavailable) as error:
+        # Its text names nodes and replicas, which a tenant's members must not see.
+        log.info("%s: the helper does not answer: %s", operation.id, error)
+        raise HelperStarting("the backup's helper has ended: repeat the request") from error
+
+
+async def _stay_alive(stream: AgentStream) -> None:
+    with contextlib.suppress(Disconnected):
+        await stream.stay_alive()
+
+
+async def _receive(stream: AgentStream) -> bytes:
+    try:
+        async with asyncio.timeout(STALL_LIMIT_S):
+            return await stream.receive()
+    except (TimeoutError, Unauthenticated):
+        return b""
+
+
+def _check(end: End, wanted: Wanted) -> None:
+    backup, path = wanted.backup.id, wanted.path()
+    if end.code == frames.NOT_FOUND:
+        nearest = wanted.path(min(end.found, len(wanted.names) - 1))
+        raise PathNotFound(f"{backup} has no {path}: the nearest directory is {nearest}")
+    if end.code == frames.IO_ERROR:
+        raise HelperFailed(
+            f"{backup} could not be read from its vault: try again. If it is damaged, {REMEDY}"
+        )
+    if end.code:
+        raise FilesUnreadable(f"cannot read {path} from {backup}: {as_text(end.detail)}")
