@@ -35,7 +35,8 @@ agent_pool_mounts: []
 agent_ceph: false
 # Installs LVM, and a service that tells the agent how full the thin pools are.
 agent_lvm_thin: false
-# Builds the kernel and initrd of container VMs from Debian's packages. false keeps the files that the node has.
+# Builds the kernel and initrds of container VMs and of the helper that reads files from backups, from Debian's packages.
+# false keeps the files that the node has.
 agent_containers: true
 # CPUs and memory available to VMs; null allows the whole machine.
 agent_cpus: null

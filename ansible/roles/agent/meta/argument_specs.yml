@@ -105,7 +105,9 @@ argument_specs:
         type: bool
         default: false
       agent_containers:
-        description: Whether to build the kernel and initrd of container VMs, which needs a Debian mirror.
+        description: >-
+          Whether to build the kernel and initrds of container VMs and of the helper that reads files from backups, which
+          needs a Debian mirror.
         type: bool
         default: true
       agent_guests_shutdown_s:

@@ -90,11 +90,11 @@
     contains: .*/container-(kernel|initrd)<
   register: agent_container_guests
 
-- name: Remove the kernel and initrd of container VMs
+- name: Remove the kernel and initrds of container VMs and helpers
   ansible.builtin.file:
     path: "{{ agent_artefact_dir }}/{{ item }}"
     state: absent
-  loop: [container-kernel, container-initrd, .container-guest]
+  loop: [container-kernel, container-initrd, container-files-initrd, .container-guest]
   when: agent_container_guests.matched == 0
 
 - name: Report the guests that remain on the machine

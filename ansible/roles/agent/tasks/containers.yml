@@ -5,7 +5,7 @@
     name: e2fsprogs
   failed_when: false
 
-- name: Build the kernel and initrd of container VMs
+- name: Build the kernel and initrds of container VMs and helpers
   ansible.builtin.command:
     argv: "{{ agent_containers_command }}"
   register: agent_containers_built
@@ -27,17 +27,18 @@
         update_cache_retry_max_delay: 1
       failed_when: false
 
-    - name: Build the kernel and initrd again
+    - name: Build the kernel and initrds again
       ansible.builtin.command:
         argv: "{{ agent_containers_command }}"
       register: agent_containers_rebuilt
       changed_when: agent_containers_rebuilt.stdout == 'changed'
       failed_when: false
 
-    - name: Warn that the kernel and initrd were not built
+    - name: Warn that the build has failed
       ansible.builtin.debug:
         msg: >-
           WARNING: {{ inventory_hostname }}: {{ agent_containers_rebuilt.stderr_lines | first | default('the build failed') }}.
-          The node runs container VMs only if it has the files of an earlier build. Give it a Debian mirror and run `site`
+          The node needs container-kernel and container-initrd to run container VMs, and also container-files-initrd to read
+          single files from backups. Files of an earlier build still work. Give it a Debian mirror and run `site`
           again, or copy {{ agent_artefact_dir }}/container-* from another node and set agent_containers: false.
       when: agent_containers_rebuilt.rc != 0
