@@ -1,4 +1,4 @@
-"""Builds the kernel and initrd of container VMs, if it can; the cluster also runs without them."""
+"""Builds the kernel and initrds of container VMs and helpers; the cluster runs without them too."""
 
 from __future__ import annotations
 
@@ -6,14 +6,14 @@ import subprocess
 import threading
 from pathlib import Path
 
-from shared.parts.containers import INITRD, KERNEL
+from shared.parts.containers import HELPER_INITRD, INITRD, KERNEL
 from standalone.layout import SYSTEM, Layout
 from standalone.parts import ENVIRONMENT
 from standalone.programs import Notify, as_user
 
 # Also the agent of a user other than root reads this directory.
 ARTEFACT_DIR = SYSTEM.data_dir / "artefacts"
-# For a download of 30 MB, and ten seconds of work.
+# For a download of 40 MB, and twenty seconds of work.
 BUILD_LIMIT_S = 120
 _TIMED_OUT = 124
 
@@ -31,9 +31,14 @@ def build(layout: Layout, python: Path, tell: Notify) -> None:
     if not failure:
         return
     if not all((ARTEFACT_DIR / name).exists() for name in (KERNEL, INITRD)):
-        tell(f"container VMs cannot run yet, without a kernel and initrd ({failure}): {remedy}")
+        effect = "container VMs and `backup files` cannot run yet, without a kernel and initrds"
+    elif not (ARTEFACT_DIR / HELPER_INITRD).exists():
+        effect = f"`backup files` cannot run yet, without {HELPER_INITRD}"
     elif layout.is_system:
-        tell(f"container VMs keep their previous kernel and initrd ({failure}): {remedy}")
+        effect = "container VMs and `backup files` keep their previous kernel and initrds"
+    else:
+        return
+    tell(f"{effect} ({failure}): {remedy}")
 
 
 def _run(command: tuple[str, ...]) -> str:
@@ -59,6 +64,6 @@ def _run(command: tuple[str, ...]) -> str:
     if process.returncode == _TIMED_OUT:
         return f"the build took more than {BUILD_LIMIT_S} s"
     if process.returncode:
-        reason = errors.partition("\n")[0].split("container VMs: ")[-1]
+        reason = errors.partition("\n")[0].removeprefix("cannot build all artefacts: ")
         return reason or f"the build exited with status {process.returncode}"
     return ""

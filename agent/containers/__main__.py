@@ -88,4 +88,4 @@ if __name__ == "__main__":
         (target,) = sys.argv[1:]
         sys.stdout.write("changed\n" if build(Path(target)) else "unchanged\n")
     except (BuildFailed, OSError) as failure:
-        sys.exit(f"cannot build the kernel and initrd of container VMs: {failure}")
+        sys.exit(f"cannot build all artefacts: {failure}")

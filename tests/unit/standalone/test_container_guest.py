@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from shared.parts.containers import INITRD, KERNEL
+from shared.parts.containers import HELPER_INITRD, INITRD, KERNEL
 from standalone import container_guest
 from standalone.layout import SYSTEM, Layout
 
-OFFLINE = "echo 'cannot build the kernel and initrd of container VMs: no mirror\nmore' >&2; exit 1"
+OFFLINE = "echo 'cannot build all artefacts: no mirror\nmore' >&2; exit 1"
 
 
 @pytest.fixture(autouse=True)
@@ -34,11 +34,14 @@ def test_a_build_that_works_is_silent(tmp_path: Path) -> None:
 
 def test_a_failure_is_one_line_with_reason_and_remedy(tmp_path: Path) -> None:
     (line,) = told(tmp_path, OFFLINE)
-    assert "cannot run yet" in line
+    assert line.startswith("container VMs and `backup files` cannot run yet")
     assert "(no mirror): sudo apt update" in line
 
     for name in (KERNEL, INITRD):
         (tmp_path / name).touch()
+    assert told(tmp_path, OFFLINE)[0].startswith("`backup files` cannot run yet")
+
+    (tmp_path / HELPER_INITRD).touch()
     assert "keep their previous kernel" in told(tmp_path, OFFLINE)[0]
 
 
@@ -51,6 +54,6 @@ def test_a_user_is_told_to_ask_root_only_if_the_files_are_missing(tmp_path: Path
     layout = replace(SYSTEM, is_system=False)
     assert "only root" in told(tmp_path, OFFLINE, layout)[0]
 
-    for name in (KERNEL, INITRD):
+    for name in (KERNEL, INITRD, HELPER_INITRD):
         (tmp_path / name).touch()
     assert told(tmp_path, OFFLINE, layout) == []
