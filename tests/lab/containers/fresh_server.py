@@ -11,6 +11,7 @@ import shlex
 from collections.abc import Iterator
 from pathlib import Path
 
+from agent.containers.helper_initrd import PACKAGES
 from tests.lab.commands import run
 from tests.lab.containers.bootstrap import INDEX_SCRIPT, MASK_HOOK, SERVER_PACKAGES, bootstrap
 from tests.lab.containers.builder import run_in
@@ -32,12 +33,14 @@ novacron image catalog mirror http://127.0.0.1:8000 --internal
 _IMAGE = Path(
     "/srv/images/cloud.debian.org/images/cloud/trixie/latest/debian-13-generic-amd64.qcow2"
 )
-# With the recommended packages, as Debian's mirrors have them.
+# With the recommended packages, as Debian's mirrors have them, and what `agent.containers` unpacks.
 _DOWNLOAD = f"""\
 mkdir /mnt/partial
 apt-get update
 apt-get install --yes --download-only --install-recommends -o Dir::Cache::Archives=/mnt \\
     {" ".join((*DEPENDS, *RECOMMENDS))}
+apt-get install --yes --download-only --no-install-recommends -o Dir::Cache::Archives=/mnt \\
+    linux-image-cloud-amd64 busybox-static {" ".join(PACKAGES)}
 cd /mnt
 {INDEX_SCRIPT}
 """

@@ -15,7 +15,9 @@ import msgspec
 import pytest
 
 from sdk.views.vm import VmView
+from shared.parts.containers import HELPER_INITRD
 from shared.version import VERSION
+from standalone.container_guest import ARTEFACT_DIR
 from tests.contract import agent_guest
 from tests.lab.commands import run
 from tests.lab.containers.bootstrap import SUITES
@@ -41,6 +43,7 @@ NEWER = f"{VERSION.rpartition('.')[0]}.99"
 # apt installs over 200 packages, on a machine that may be busy.
 LIMIT_S = 1_200.0
 INSTALL = install_command()
+HELPER = ARTEFACT_DIR / HELPER_INITRD
 PARTS = ("controlplane", "agent", "vault")
 WRITE = f"dd if=/dev/urandom of=/dev/vda bs=1M seek={FIRST_MIB} count=1 conv=fsync"
 READ = f"dd if=/dev/vda of=/part bs=1M skip={FIRST_MIB} count=1 iflag=direct; md5sum </part"
@@ -96,6 +99,7 @@ class Story:
         assert "libgtk" not in self._server.run("dpkg --get-selections")
         self._run("sudo novacron up --install")
         self._require_version(VERSION)
+        self._server.run(f"test -s {HELPER}")
 
     def create_vm(self) -> Guest:
         self._run(USE_CATALOG_MIRROR + "novacron image import debian-13")
@@ -133,7 +137,7 @@ class Story:
         assert (self._services(), self._checksums(files)) == before
         self._run("sudo systemctl restart novacron-agent")
         self._require_version(VERSION)
-        self._run("sudo novacron up --install")
+        self._run(f"sudo rm {HELPER}; sudo novacron up --install; test -s {HELPER}")
         self._require_version(NEWER)
 
     def roll_back(self) -> None:
