@@ -169,12 +169,14 @@ class Replicas:
             raise _refusal(response, data)
         return Response(response.status, _headers_of(response), data)
 
-    def open(self, target: str, headers: dict[str, str], media_type: str) -> Stream:
+    def open(
+        self, target: str, headers: dict[str, str], media_type: str, timeout_s: float = 0.0
+    ) -> Stream:
         """Send a GET on a connection of its own. Raises like ``exchange``."""
-        timeout_s = DISKS_IDLE_TIMEOUT_S if media_type == DISK_STREAM else STREAM_IDLE_TIMEOUT_S
+        usual_s = DISKS_IDLE_TIMEOUT_S if media_type == DISK_STREAM else STREAM_IDLE_TIMEOUT_S
         connection = self._connect_to_any()
         try:
-            response = self._send(connection, "GET", target, None, headers, timeout_s)
+            response = self._send(connection, "GET", target, None, headers, timeout_s or usual_s)
             if response.status >= HTTPStatus.BAD_REQUEST:
                 raise _refusal(response, _read(connection, response, LINE_BYTES_MAX))
             found = response.headers.get("content-type", "")

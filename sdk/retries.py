@@ -18,6 +18,8 @@ FIRST_DELAY_S = 0.4
 DELAY_MAX_S = 4.0
 # A request over the account's limit is sent again, as Retry-After says, for so long.
 OVER_LIMIT_S = 300.0
+# A backup's helper may wait five minutes for another one's place, and boot for as long.
+HELPER_START_S = 600.0
 # What a replica without a leader or etcd responds, and a proxy without a replica.
 UNAVAILABLE = frozenset({502, 503, 504})
 
@@ -59,6 +61,8 @@ def is_temporary(error: ClientError) -> bool:
     if isinstance(error, ApiError):
         if error.problem.code == "source_unreachable":
             return False  # No election explains it, and each attempt can take most of a minute.
+        if error.problem.code == "helper_starting":
+            return False  # It has been waited for already.
         return error.problem.retryable or error.problem.status in UNAVAILABLE
     return isinstance(error, Unreachable) and not isinstance(error, Untrusted)
 

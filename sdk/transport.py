@@ -131,7 +131,7 @@ class Transport:
         # Of the last other cell that has responded, as ``CELL_ID:REVISION``.
         self._cell_revision = ""
         self._cell_id = ""
-        self._has_reported_limit = False
+        self._reported: set[str] = set()
 
     @property
     def revision(self) -> str:
@@ -367,13 +367,15 @@ class Transport:
         tenant: str | None = None,
         base: str = BASE,
         offset: int = 0,
+        timeout_s: float = 0.0,
     ) -> Stream:
         """Open a response of any size, for a ``with`` block; ``media_type`` begins its type.
 
         ``offset`` asks for the bytes from there on; the stream's ``offset`` says where they begin.
+        ``timeout_s`` replaces the usual limit of the wait for each byte.
         """
         more = {"Accept": f"{BYTES}, */*;q=0.5", "Range": f"bytes={offset}-" if offset else ""}
-        return self._open(_target(base, path, query), media_type, tenant, more)
+        return self._open(_target(base, path, query), media_type, tenant, more, timeout_s)
 
     def upload(
         self,
@@ -418,28 +420,39 @@ class Transport:
         return version
 
     def _open(
-        self, target: str, media_type: str, tenant: str | None, more: dict[str, str]
+        self,
+        target: str,
+        media_type: str,
+        tenant: str | None,
+        more: dict[str, str],
+        timeout_s: float = 0.0,
     ) -> Stream:
         self.cell_id()
         return self._within_limit(
-            lambda: self.replicas.open(target, self._headers(tenant, more), media_type)
+            lambda: self.replicas.open(target, self._headers(tenant, more), media_type, timeout_s)
         )
 
     def _within_limit(self, send: Callable[[], T]) -> T:
-        """Send a request, and again at the same replica whenever that asks to wait."""
-        until_s = None
+        """Send a request, and again while a rate limit or a backup's helper asks to wait."""
+        until_s: dict[str, float] = {}
         while True:
             try:
                 return send()
-            except RateLimited as error:
-                now_s = self._clock.monotonic_s()
-                until_s = until_s or now_s + retries.OVER_LIMIT_S
-                if now_s >= until_s:
+            except ApiError as error:
+                code, limit_s, delay_s = error.problem.code, retries.HELPER_START_S, 1
+                note = "waiting for the backup's helper to start"
+                if isinstance(error, RateLimited):
+                    limit_s, delay_s = retries.OVER_LIMIT_S, error.after_s
+                    note = f"{error.message}; waiting"
+                elif code != "helper_starting":
                     raise
-                if not self._has_reported_limit:
-                    self._has_reported_limit = True
-                    self._notify(f"{error.message}; waiting")
-                self._clock.sleep(error.after_s)
+                now_s = self._clock.monotonic_s()
+                if now_s >= until_s.setdefault(code, now_s + limit_s):
+                    raise
+                if code not in self._reported:
+                    self._reported.add(code)
+                    self._notify(note)
+                self._clock.sleep(delay_s)
 
     def _headers(self, tenant: str | None, more: dict[str, str]) -> dict[str, str]:
         with self._token_lock:  # A refresh token works once: only one thread may renew a login.

@@ -318,6 +318,8 @@ def _check_encoding(arguments: Sequence[str]) -> None:
     """Raise UsageError for an argument that is not valid in the terminal's encoding."""
     for argument in arguments:
         if any("\ud800" <= character <= "\udfff" for character in argument):
+            if _is_file_name(argument, arguments):
+                continue
             shown = argument.encode("utf-8", "replace").decode()
             if any(word.startswith("--env") for word in arguments) and "=" in shown:
                 shown = shown.partition("=")[0] + "=…"  # The value may be a password.
@@ -325,6 +327,16 @@ def _check_encoding(arguments: Sequence[str]) -> None:
                 f"{shown!r} is not valid in this terminal's encoding "
                 f"({sys.getfilesystemencoding()}): use UTF-8 (LC_ALL=C.UTF-8)"
             )
+
+
+def _is_file_name(argument: str, arguments: Sequence[str]) -> bool:
+    """Return whether a word is only a path in a backup, or its copy's: these may have any bytes."""
+    *_, level = walk(novacron, arguments)
+    if "backup_path" not in level.values:
+        return False
+    paths = ("backup_path", "to", *(["backup"] if level.texts("vm") else []))
+    uses = sum(level.texts(name).count(argument.removeprefix("--to=")) for name in paths)
+    return uses >= arguments.count(argument)
 
 
 def _report(invocation: Invocation, error: CliError) -> Exit:

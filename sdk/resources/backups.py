@@ -11,8 +11,10 @@ from typing import Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from .. import inputs
+from ..backup_files import read_file
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..views.backup import BackupView
+from ..views.backup_files import BackupFilesView
 from ..views.export import ExportPlan
 from ..views.operation import OperationView
 from ..views.plan import PlanView
@@ -248,7 +250,7 @@ class BackupsResource(Resource):
             {"disks": disks},
         ).decode(ExportPlan)
 
-    def get_files(
+    def list_files(
         self,
         backup: str,
         *,
@@ -266,17 +268,22 @@ class BackupsResource(Resource):
             "GET",
             f"/api/v1/backups/{segment(backup)}/files",
             {"path": path, "limit": limit, "cursor": cursor},
+            None,
+            300,
         ).decode(BackupFilesView)
 
-    def get_files_content(self, backup: str, *, path: str | None = None) -> Iterator[bytes]:
+    def download_file(self, backup: str, *, path: str) -> Iterator[bytes]:
         """Download a file from a backup, or a directory as a tar archive.
 
         ``path`` is ``/DISK/FILE-SYSTEM/…``, as a listing has it.
 
         ``GET /api/v1/backups/{backup}/files/content``
         """
-        return self._calls.download(
+        entry = self.list_files(backup, path=path, limit=1).entry
+        return read_file(
+            self._calls.transport,
             f"/api/v1/backups/{segment(backup)}/files/content",
-            {"path": path},
-            "application/octet-stream",
+            path,
+            entry,
+            self._calls.tenant,
         )

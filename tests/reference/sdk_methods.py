@@ -36,6 +36,7 @@ SAFE_TO_REPEAT = {
 EXTRA_TIMEOUTS_S = {
     "backup_targets.adopt": 900,  # reads the list of all backups
     "backup_targets.copy": 600,  # lists the bucket
+    "backups.list_files": 300,  # replays a file system's journal
     "forecasts.": 150,  # places VMs until the cluster is full
     "import_sources.": 60,  # contacts the source
     "imports.": 60,
@@ -44,10 +45,11 @@ EXTRA_TIMEOUTS_S = {
 WITHOUT_WAITING = frozenset({"operations.cancel"})
 # The first statement of a method.
 PROLOGUES = {
+    "backups.download_file": "entry = self.list_files(backup, path=path, limit=1).entry",
     "images.create": (
         "if not any(origin not in (UNSET, None) for origin in (source, catalog)):\n"
         '            options.setdefault("wait", False)  # The operation ends after the upload.'
-    )
+    ),
 }
 # The operation waits for the caller in this phase, so the method returns there.
 RETURNS_IN = {"backups.export": "transfer", "vms.export": "transfer"}
@@ -68,6 +70,7 @@ from typing import Any, Literal, Unpack
 from msgspec import UNSET, UnsetType
 
 from .. import inputs
+from ..backup_files import read_file
 from ..calls import FORM, Calls, OperationOptions, Resource, WriteOptions, segment
 from ..disk_stream import ExportReading
 from ..transport import Page
@@ -178,7 +181,8 @@ def _method(
     names = [f"{parameter(part)}: str" for part in re.findall(r"{(\w+)}", route.path)]
     keywords = [declaration(field, "inputs.") for field in fields(route.body)]
     keywords += [
-        f"{field.name}: {annotation(field.type).removesuffix(' | None')} | None = None"
+        f"{field.name}: {annotation(field.type).removesuffix(' | None')}"
+        + ("" if field.required else " | None = None")
         for field in asked
     ]
     query = {field.name: field.name for field in asked} | fixed
@@ -215,6 +219,9 @@ def _call(
     if route.uploads:
         arguments = f"{path}, {_mapping(query)}, file, wait, timeout_s"
         return "OperationView", f"return self._calls.upload({arguments})"
+    if name == "backups.download_file":
+        arguments = f"self._calls.transport, {path}, path, entry, self._calls.tenant"
+        return "Iterator[bytes]", f"return read_file({arguments})"
     if route.streams:
         arguments = f"{path}, {_mapping(query)}, {route.text.partition(';')[0]!r}"
         return "Iterator[bytes]", f"return self._calls.download({arguments})"

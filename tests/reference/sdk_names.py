@@ -14,6 +14,8 @@ EXCEPTIONS = {
     "GET /jwks.json": "replica.get_public_keys",
     "GET /api/v1/audit-records/export": "audit_records.export",
     "GET /api/v1/audit-records/verification": "audit_records.verify",
+    "GET /api/v1/backups/{backup}/files": "backups.list_files",
+    "GET /api/v1/backups/{backup}/files/content": "backups.download_file",
     "GET /api/v1/costs/export": "costs.export",
     "GET /api/v1/cluster/backup": "cluster.download_backup",
     "GET /api/v1/prometheus/targets": "prometheus.list_targets",

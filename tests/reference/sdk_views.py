@@ -86,6 +86,7 @@ MODULES: dict[str, tuple[str, ...]] = {
         *("BackupPlanView", "BackupTargetView", "BackupView", "VaultView"),
         *("BackupSummary", "LastBackups", "BucketCopyPlan", "BucketRecoveryPlan"),
     ),
+    "backup_files": ("BackupFilesView",),
     "standby": ("StandbySummary", "StandbyView", "VmCopiesView", "VmNodeLossView"),
     "imports": ("HostKeyView", "ImportPlanView", "ImportSourceView", "ImportView"),
     "login": (

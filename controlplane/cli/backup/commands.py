@@ -7,6 +7,7 @@ from datetime import datetime
 
 import click
 
+from controlplane.cli.backup.files import files, get
 from controlplane.cli.backup.plan import backup_plan
 from controlplane.cli.backup.restore import restore
 from controlplane.cli.backup.target import backup_target
@@ -246,6 +247,8 @@ def _fields(seen: BackupView, now: datetime) -> list[tuple[str, str]]:
 
 backup.add_command(show_command("backup", BackupView, _fields))
 backup.add_command(restore)
+backup.add_command(files)
+backup.add_command(get)
 backup.add_command(export_command("backup", "BACKUP", "Export a backup to files."))
 backup.add_command(backup_target, "target")
 backup.add_command(backup_plan, "plan")

@@ -25,7 +25,8 @@ def complete_file(file: Path, *, force: bool) -> Iterator[BinaryIO]:
 
     Raises CliError if ``file`` was created meanwhile and ``force`` is not set.
     """
-    descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name}-")  # mode 0600
+    # The file's own name may be as long as a name can be.
+    descriptor, name = tempfile.mkstemp(dir=file.parent, prefix=f".{file.name[:50]}-")  # mode 0600
     draft = Path(name)
     try:
         with os.fdopen(descriptor, "wb") as opened:

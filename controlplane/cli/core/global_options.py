@@ -34,7 +34,7 @@ LOCAL = frozenset(
 )
 # The output of these commands is a file, a log or a console, whatever the format.
 RAW_OUTPUT = frozenset(
-    {"api", "audit export", "cluster backup", "cost export"}
+    {"api", "audit export", "backup get", "cluster backup", "cost export"}
     | {"vm console", "vm logs", "vm screenshot"}
 )
 # These commands show all cells with --all-cells.

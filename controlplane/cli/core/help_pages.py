@@ -44,6 +44,11 @@ SECTIONS = {
         "High availability (HA) and fencing": "power watchdog fence confirm-off declare-gone",
         "Existing libvirt domains": "adopt release",
     },
+    "novacron backup": {
+        "Basics": "ls show run verify accept rm",
+        "Get data back": "restore files get export",
+        "Setup": "vault target plan",
+    },
     "novacron vm create": {**_VM_OPTIONS, "Clouds and federation": "--cloud --cell-label --prefer"},
     "novacron template create": _VM_OPTIONS,
     "novacron capacity fit": _VM_OPTIONS,

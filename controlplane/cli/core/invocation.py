@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 import random
+import re
 from collections.abc import Callable, Mapping
 from contextlib import suppress
 from datetime import date, datetime, time
@@ -244,6 +245,23 @@ class DateOption(click.ParamType[str]):
         except (ValueError, OverflowError):
             examples = "2030-01-31, '2030-01-31 18:00' or 2030-01-31T17:00Z"
             self.fail(f"{value!r} is not a date; write {examples}", param, ctx)
+
+
+class SinceOption(click.ParamType[dict[str, object]]):
+    """A duration, or a time; that is local unless it has a zone."""
+
+    name = "when"
+
+    def convert(
+        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
+    ) -> dict[str, object]:
+        try:
+            if re.match(r"\d{4}-", value):
+                return {"since": datetime.fromisoformat(value).astimezone().isoformat()}
+            return {"last_s": Duration().convert(value, param, ctx)}
+        except (ValueError, OverflowError, click.BadParameter):
+            hint = "use 90m, 2h, 7d or 2026-03-02T10:00Z"
+            self.fail(f"{value!r} is neither a duration nor a time; {hint}", param, ctx)
 
 
 class Weekdays(click.Choice[str]):

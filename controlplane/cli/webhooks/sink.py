@@ -11,13 +11,19 @@ import click
 
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
-from controlplane.cli.core.invocation import Invocation, for_each, output_option, pass_invocation
+from controlplane.cli.core.invocation import (
+    Invocation,
+    SinceOption,
+    for_each,
+    output_option,
+    pass_invocation,
+)
 from controlplane.cli.core.named_resources import add_resource_commands
 from controlplane.cli.core.output import Format, Table
 from controlplane.cli.core.passwords import read_password
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.vm.options import Size
-from controlplane.cli.webhooks.webhook import SinceOption, print_warnings, problem_of
+from controlplane.cli.webhooks.webhook import print_warnings, problem_of
 from sdk.views.webhook import DeliveryView, EventSinkView
 from shared.text.units import MIB
 

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-import re
 from collections.abc import Sequence
 from datetime import datetime
-from typing import Any
 
 import click
 
@@ -13,8 +11,8 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.command_tree import example
 from controlplane.cli.core.invocation import (
-    Duration,
     Invocation,
+    SinceOption,
     for_each,
     output_option,
     pass_invocation,
@@ -29,23 +27,6 @@ _secret_option = click.option(
     metavar="FILE",
     help="File with the signing secret; - reads stdin.  [default: generate one]",
 )
-
-
-class SinceOption(click.ParamType[dict[str, object]]):
-    """A duration, or a time; that is local unless it has a zone."""
-
-    name = "when"
-
-    def convert(
-        self, value: Any, param: click.Parameter | None, ctx: click.Context | None
-    ) -> dict[str, object]:
-        try:
-            if re.match(r"\d{4}-", value):
-                return {"since": datetime.fromisoformat(value).astimezone().isoformat()}
-            return {"last_s": Duration().convert(value, param, ctx)}
-        except (ValueError, OverflowError, click.BadParameter):
-            hint = "use 90m, 2h, 7d or 2026-03-02T10:00Z"
-            self.fail(f"{value!r} is neither a duration nor a time; {hint}", param, ctx)
 
 
 @click.group()

@@ -1,0 +1,102 @@
+"""Reads a file or a directory from a backup, and checks that all of it has arrived."""
+
+from __future__ import annotations
+
+from collections.abc import Generator, Iterator
+
+from .errors import UnexpectedResponse, Unreachable
+from .replicas import DISKS_IDLE_TIMEOUT_S
+from .transport import Transport
+from .views.backup_files import BackupFileView
+
+_BLOCK = 512
+_PAX_BYTES_MAX = 1024 * 1024
+
+
+def read_file(
+    transport: Transport,
+    route: str,
+    path: str,
+    entry: BackupFileView | None,
+    tenant: str | None = None,
+) -> Generator[bytes, None, None]:
+    """Yield the content of ``path``, whose listing has ``entry``.
+
+    The entry says what must arrive: a proxy may change the headers, and end a cut response like a
+    whole one. Raises Unreachable for a cut download, UnexpectedResponse for a damaged one.
+    """
+    with transport.download(
+        route, (("path", path),), tenant=tenant, base="", timeout_s=DISKS_IDLE_TIMEOUT_S
+    ) as stream:
+        pieces = stream.pieces()
+        try:
+            if entry is not None:
+                is_tar = entry.type == "directory"
+                pieces = _Archive(pieces).checked() if is_tar else _sized(pieces, entry.size_bytes)
+            yield from pieces
+        except (EOFError, Unreachable) as error:
+            raise Unreachable(
+                f"the download of {path} is incomplete: {getattr(error, 'message', error)}",
+                "try again; if it ends at the same place, verify the backup",
+            ) from error
+        except ValueError as error:
+            raise UnexpectedResponse(f"the download of {path} is damaged: {error}") from error
+
+
+def _sized(pieces: Iterator[bytes], missing: int) -> Iterator[bytes]:
+    for piece in pieces:
+        if (missing := missing - len(piece)) < 0:
+            raise ValueError("it is larger than the file")
+        yield piece
+    if missing:
+        raise EOFError(f"{missing} bytes are missing")
+
+
+class _Archive:
+    """Passes a pax archive on, and follows its headers up to the two blocks that end it."""
+
+    def __init__(self, pieces: Iterator[bytes]) -> None:
+        self._pieces, self._piece, self._position = pieces, b"", 0
+
+    def checked(self) -> Iterator[bytes]:
+        """Raises EOFError, ValueError."""
+        pax_size = None
+        while any(header := (yield from self._take(_BLOCK))):
+            if header[257:262] != b"ustar" or (size := int(header[124:135], 8)) < 0:
+                raise ValueError("it is not a tar archive")
+            if header[156:157] == b"x" and size <= _PAX_BYTES_MAX:
+                pax_size = _pax_size((yield from self._take(size)))
+            else:
+                # The data of a sparse member, with its map, has this size too.
+                size, pax_size = size if pax_size is None else pax_size, None
+                self._position += size
+            self._position += -size % _BLOCK
+        if any((yield from self._take(_BLOCK))):
+            raise ValueError("the archive continues after an empty block")
+        yield from self._pieces
+
+    def _take(self, count: int) -> Generator[bytes, None, bytes]:
+        """Return the bytes at the position, which may be in a later piece; yield each new piece."""
+        taken = b""
+        while True:
+            part = self._piece[self._position : self._position + count - len(taken)]
+            taken, self._position = taken + part, self._position + len(part)
+            if len(taken) == count:
+                return taken
+            self._position -= len(self._piece)
+            self._piece = next(self._pieces, b"")
+            if not self._piece:
+                raise EOFError("the archive has no end")
+            yield self._piece
+
+
+def _pax_size(records: bytes) -> int | None:
+    """Return the size in an extended header, whose records are ``LENGTH KEY=VALUE`` lines."""
+    size = None
+    while records:
+        length = int(records.partition(b" ")[0])
+        key, equals, value = records[:length].partition(b" ")[2].partition(b"=")
+        if length <= 0 or not equals or (key == b"size" and (size := int(value)) < 0):
+            raise ValueError("an extended header is not valid")
+        records = records[length:]
+    return size
