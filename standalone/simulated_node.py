@@ -190,6 +190,7 @@ async def _run_agent(
         guests=GuestPorts(SimulatedConsoles(state), agents, dialler.console, agents.check_service),
         backups=driver.backups,
         standbys=driver.standbys,
+        file_helpers=driver.file_helpers,
         clock=clock,
         record_copies=disk.record_copies,
         watchdog=node.watchdog,

@@ -12,6 +12,7 @@ from typing import Protocol, TypeVar
 
 import msgspec
 
+from agent.hypervisor.file_helpers import FileHelpers
 from agent.hypervisor.port import (
     Caution,
     DomainDefinition,
@@ -122,6 +123,11 @@ class SimulatedDriver:
 
     def answers(self) -> bool:
         return self._state.libvirtd_runs
+
+    def file_helpers(self) -> FileHelpers:
+        from agent.simulated.file_helpers import SimulatedFileHelpers
+
+        return SimulatedFileHelpers(self._state)
 
     async def try_guest(self) -> str:
         try:

@@ -5,7 +5,7 @@ from __future__ import annotations
 from agent.config import POOL_ROOTS
 from agent.hypervisor.port import HypervisorFacts
 from shared.parts.attachments import BridgeFacts
-from shared.parts.containers import INITRD, KERNEL
+from shared.parts.containers import HELPER_INITRD, INITRD, KERNEL
 from shared.parts.inventory import CpuFacts, NumaCell, PoolFacts
 from shared.parts.ovn import OvnFacts, UplinkFacts
 from shared.parts.spec_parts import Firmware
@@ -24,7 +24,7 @@ def simulated_facts(
     cpus: int = 4,
     memory_mib: int = 8192,
     networks: tuple[str, ...] = ("lan",),
-    artefacts: tuple[str, ...] = ("tiny-initrd", "tiny-kernel", KERNEL, INITRD),
+    artefacts: tuple[str, ...] = ("tiny-initrd", "tiny-kernel", KERNEL, INITRD, HELPER_INITRD),
     pools: tuple[str, ...] = ("default",),
     shared_pools: tuple[str, ...] = (),
     pool_gib: float = 1024.0,

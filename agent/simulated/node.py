@@ -96,6 +96,8 @@ class SimulatedNodeState:
         for pool in facts.pools:
             self.add_pool(pool)
         self.seeds: dict[str, bytes] = {}
+        # The exports of each running helper that reads files, by its slot.
+        self.file_helpers: dict[int, list[str]] = {}
         self.uefi_variables: dict[str, bytes] = {}
         self.tpms = NodeTpms(self.domains)
         # NAT networks that were created for VMs.

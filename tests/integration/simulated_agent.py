@@ -132,6 +132,7 @@ async def simulated_agent(
             direct_copies=driver.direct_copies,
             restores=driver.restores,
             standbys=driver.standbys,
+            file_helpers=driver.file_helpers,
             record_copies=CopyFiles(state_dir / "records"),
             exports=SimulatedExports(node.fabric, node.address),
             dial=dialler.session,

@@ -8,6 +8,7 @@ would restore anything else is in ``wrong``.
 from __future__ import annotations
 
 import asyncio
+import math
 from collections.abc import AsyncIterator, Mapping
 from contextlib import asynccontextmanager
 from datetime import datetime, timedelta
@@ -69,6 +70,8 @@ Blocks = Mapping[int, int]
 
 BLOCK_BYTES = 65536
 FREE_BYTES = 100 * GIB
+# As in vault/jobs.py, for an offer that expires.
+UNUSED_LIMIT_S = 600.0
 
 
 class SimulatedLink:
@@ -97,6 +100,7 @@ class _Job:
         self.links: dict[str, SimulatedLink] = {}
         self.at: datetime | None = None
         self.due_s = self.ready_s = 0.0
+        self.expires_s = math.inf
         self.state = VaultJobState(stage=Stage.WAITING, tokens=tokens)
 
 
@@ -187,6 +191,7 @@ class SimulatedVault:
     @property
     def offers(self) -> list[str]:
         """The ids of the operations whose offers have not been ended."""
+        self._expire_offers()
         return [work for work, job in self._jobs.items() if isinstance(job.request, OfferDisks)]
 
     def answer(self, request: VaultRequest) -> VaultAnswer:
@@ -384,6 +389,7 @@ class SimulatedVault:
 
     def _read(self, request: OfferDisks | VerifyBackup) -> VaultJobState:
         self._archive(request)
+        self._expire_offers()
         job = self._jobs.get(request.work)
         if job is None:
             disks = request.disks if isinstance(request, OfferDisks) else ()
@@ -391,6 +397,8 @@ class SimulatedVault:
             job.due_s = asyncio.get_running_loop().time() + self.transfer_s
         if isinstance(request, OfferDisks):
             job.state = replace(job.state, admits_replicas=request.for_export)
+            if request.expires:
+                job.expires_s = self.clock.boottime_s() + UNUSED_LIMIT_S
         else:
             done = asyncio.get_running_loop().time() >= job.due_s
             job.state = VaultJobState(stage=Stage.DONE if done else Stage.WORKING)
@@ -434,7 +442,13 @@ class SimulatedVault:
             raise NotFound(f"target {request.target} has no backup {request.backup}")
         return archive
 
+    def _expire_offers(self) -> None:
+        now_s = self.clock.boottime_s()
+        for work in [work for work, job in self._jobs.items() if job.expires_s < now_s]:
+            self.answer(EndJob(work=work))
+
     def _admitted(self, token: str) -> _Job:
+        self._expire_offers()
         for job in self._jobs.values():
             is_used = token in job.links and not isinstance(job.request, OfferDisks)
             if token in job.tokens.values() and not is_used:

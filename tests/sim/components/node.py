@@ -290,6 +290,7 @@ class SimNode:
                 else None
             ),
             standbys=ProcessStandbys(LibvirtdCalls(process, self.libvirtd), self.state),
+            file_helpers=self.libvirtd._driver.file_helpers,
         )
         if self.is_previous:
             return make_agent(cluster, facts, self._replicas, ports)

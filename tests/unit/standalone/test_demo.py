@@ -80,6 +80,7 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
         check_health(demo)
         check_history(demo)
         check_schedules(demo)
+        check_backup_files(demo)
         check_live_changes(demo)
         check_watchdogs(demo)
         assert [run["state"] for run in get(demo, "maintenance-runs")["items"]] == ["succeeded"]
@@ -105,6 +106,13 @@ def check_schedules(demo: Demo) -> None:
     starts = [event["at"] for event in events if event["kind"] == "vm.running"]
     assert datetime.fromisoformat(max(starts)) > since
     assert len(get(demo, "vms/wiki/snapshots")["items"]) >= 3
+
+
+def check_backup_files(demo: Demo) -> None:
+    files = f"backups/{get(demo, 'backups')['items'][0]['id']}/files"
+    system = get(demo, files)["file_systems"][1]["path"]
+    assert [item["name"] for item in get(demo, f"{files}?path={system}/home")["items"]] == ["alice"]
+    assert demo.api.get(f"{files}/content?path={system}/etc/fstab").text.startswith("LABEL=root")
 
 
 def check_live_changes(demo: Demo) -> None:
