@@ -196,6 +196,7 @@ class _RestorationBuilder:
             state_since=self._now,
             recovery=NodeRecovery(),
             maintenance=restored_mark(node),
+            helpers=0,  # Their operations end here.
         )
 
     def _operation(self, operation: Operation) -> Operation:
