@@ -53,7 +53,7 @@ def _sized(pieces: Iterator[bytes], missing: int) -> Iterator[bytes]:
 
 
 class _Archive:
-    """Passes a pax archive on, and follows its headers up to the two blocks that end it."""
+    """Passes a tar archive on, and follows its headers up to the two blocks that end it."""
 
     def __init__(self, pieces: Iterator[bytes]) -> None:
         self._pieces, self._piece, self._position = pieces, b"", 0
@@ -62,7 +62,11 @@ class _Archive:
         """Raises EOFError, ValueError."""
         pax_size = None
         while any(header := (yield from self._take(_BLOCK))):
-            if header[257:262] != b"ustar" or (size := int(header[124:135], 8)) < 0:
+            # GNU's format writes a size of 8 GiB or more in binary, and pax in a header of its own.
+            size = (
+                int.from_bytes(header[125:136]) if header[124] == 0x80 else int(header[124:135], 8)
+            )
+            if header[257:262] != b"ustar" or size < 0:
                 raise ValueError("it is not a tar archive")
             if header[156:157] == b"x" and size <= _PAX_BYTES_MAX:
                 pax_size = _pax_size((yield from self._take(size)))

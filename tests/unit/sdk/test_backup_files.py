@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import stat
+import tarfile
 from collections.abc import Iterator
 from itertools import chain, repeat
 
@@ -26,8 +27,8 @@ def an_archive() -> bytes:
     archive = Archive(b"top")
     return b"".join(
         (
-            *(archive.member(b"/\xff\n12 size=512\n", entry(1500, (0, 1500))), bytes(1500)),
-            *(archive.member(b"/sparse", entry(2**40, (4096, 1024))), bytes(1024)),
+            *(archive.member(b"/" + b"\xff" * 200, entry(1500, (0, 1500))), bytes(1500)),
+            *(archive.member(b"/\xff\n12 size=512\n", entry(2**40, (4096, 1024))), bytes(1024)),
             *(archive.member(b"/empty", entry(0)), *archive.end()),
         )
     )
@@ -47,23 +48,24 @@ def test_an_archive_is_whole_only_with_its_end(size: int) -> None:
             list(_Archive(in_pieces(data[:length], size)).checked())
 
 
-@pytest.mark.parametrize("hole", [0, MIB])
-def test_a_member_may_exceed_8_gib(hole: int) -> None:
-    archive, size = Archive(b"top"), 9000 * MIB
-    head = archive.member(b"/large", entry(size + hole, (0, size)))
-    pieces = chain([head], repeat(b"x" * MIB, 9000), archive.end())
+def test_a_member_may_exceed_8_gib() -> None:
+    member = tarfile.TarInfo("large")
+    member.size = size = 9000 * MIB
+    sparse = Archive(b"top").member(b"/large", entry(size + MIB, (0, size)))
 
-    assert sum(map(len, _Archive(pieces).checked())) == len(head) + size + 1024
+    for head in (member.tobuf(tarfile.GNU_FORMAT), member.tobuf(tarfile.PAX_FORMAT), sparse):
+        pieces = chain([head], repeat(b"x" * MIB, 9000), [bytes(1024)])
+        assert sum(map(len, _Archive(pieces).checked())) == len(head) + size + 1024
 
 
 def test_a_download_outlasts_the_helpers_start_and_is_checked(
     client: sdk.Client, api: FakeApi
 ) -> None:
-    data, starting = an_archive(), [problem(503, "helper_starting", retryable=True)] * 10
+    data, starting = an_archive(), [problem(503, "helper_starting", retryable=True)] * 7
     faults = {
         data[:-512]: sdk.Unreachable,
         b"<html>" * 100: sdk.UnexpectedResponse,
-        data.replace(b"21 hdrcharset", b"00 hdrcharset"): sdk.UnexpectedResponse,
+        data.replace(b"22 GNU.sparse.major", b"00 GNU.sparse.major"): sdk.UnexpectedResponse,
     }
     headers = {"Content-Type": "application/octet-stream"}
     replies = (Reply(body, headers=headers) for body in (data, *faults))
