@@ -109,6 +109,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/undelete": ("controlplane.commands.restored", "shared"),
     # Pure: the seed that cleans a clone.
     "controlplane/features/exports": ("shared",),
+    # Pure: the checks of a helper's answers, and the archives that are made of them.
+    "controlplane/features/backup_files": ("shared",),
     # The requests to daemons, the choice of partners, and the rules of arming and of the proof.
     "controlplane/features/watchdog": ("controlplane.sagas.context", "novacron_watchdog", "shared"),
     # The question to nodes, and the rules of fencing.

@@ -147,6 +147,8 @@ RULES: dict[str, Needs] = {
     "POST /backups/{backup}/actions/accept": CHANGE,
     "POST /backups/{backup}/actions/verify": CHANGE,
     "POST /backups/{backup}/actions/export": CHANGE,
+    "GET /backups/{backup}/files": CHANGE,
+    "GET /backups/{backup}/files/content": CHANGE,
     "GET /recommendations": READ,
     "GET /recommendations/{recommendation}": READ,
     "POST /recommendations/{recommendation}/actions/apply": CHANGE,

@@ -151,6 +151,7 @@ SAMPLES: tuple[Struct, ...] = (
         watchdog=WATCHDOG,
         pool_loss=POOL_LOSS,
         maintenance=MARK,
+        helpers=2,
         acknowledged={"r00002": "3/boot-1"},
         id="node-k3f9q2000000000000000000bb",
         name="kvm1",

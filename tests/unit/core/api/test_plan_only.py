@@ -34,6 +34,8 @@ SECRET_READS = {
     "GET /backups/{backup}/screenshot",
     "GET /images/{image}/content",
     "GET /exports/{operation}/content",
+    "GET /backups/{backup}/files",
+    "GET /backups/{backup}/files/content",
     "POST /vms/{vm}/actions/export",
     "POST /backups/{backup}/actions/export",
 }
