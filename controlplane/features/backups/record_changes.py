@@ -48,7 +48,7 @@ _FIELDS: dict[type[Struct], str] = {
     VmStatus: """generation attempt power_seen observed_revision answered_request addresses
         conditions crashes not_before fault failed_on locked_since backup program start_order""",
     Node: """state state_since boot_id inventory foreign_domains faults standby_gib
-        ovn_behind_since failing_parts""",
+        ovn_behind_since failing_parts helpers""",
     NodePower: "proven_at faults answers",
     CloudInstance: "state detail as_of month run_s running_since",
     Cloud: "spent status",

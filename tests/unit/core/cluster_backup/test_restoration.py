@@ -196,6 +196,7 @@ def test_history_goes_on_where_nothing_of_before_can_be() -> None:
 
 def test_nodes_are_not_heard_and_have_to_tell() -> None:
     core = CoreWorld()
+    core.state.put(replace(core.state.nodes[core.node_id].record, helpers=1), core.state.revision)
     restoration = made(items_of(core), also_awaited=("n7", "n1", "n7"))
     nodes = {
         node.name: node
@@ -207,6 +208,7 @@ def test_nodes_are_not_heard_and_have_to_tell() -> None:
     for node in nodes.values():
         assert node.state is NodeState.SILENT
         assert node.recovery.told != EPOCH
+        assert node.helpers == 0
 
 
 @pytest.mark.parametrize(("level", "restored"), [(1, 2), (2, 2), (SCHEMA_LEVEL, SCHEMA_LEVEL)])

@@ -43,6 +43,7 @@ STATUS = RECORDS[Vm].status
         (ApiKey, {"used_at": None}, False),
         (Node, {"taints": ()}, True),
         (Node, {"inventory": None}, False),
+        (Node, {"helpers": 0}, False),
         (Cluster, {"backed_up_at": None}, False),
         (BackupTarget, {"free_bytes": 12345, "control_plane_newest_at": None}, False),
         (StandbySeries, {"copies": ()}, False),
