@@ -11,7 +11,7 @@ from msgspec import Struct
 from controlplane.commands.restored import must_tell
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
-from controlplane.scheduler.vm_loads import foreign_load, loads_of
+from controlplane.scheduler.vm_loads import foreign_load, helper_load, loads_of
 from controlplane.services.node.fencing import hold_on
 from controlplane.services.revisions import epoch_of, object_revision
 from controlplane.services.schemas.node_views import Allocated, NodeMaintenanceView
@@ -63,7 +63,7 @@ _limits: dict[str, _Limits] = {}
 
 
 def allocated(state: ClusterState, node: Node) -> Allocated:
-    """Return the resources allocated on a node, for its VMs and for foreign domains."""
+    """Return the resources allocated on a node, for its VMs, helpers and foreign domains."""
     vms = list(state.vms_on(node.id))
     sums = _sums.get(node.id)
     # Lists compare the identity of their items first, so this takes 1 us for 100 unchanged VMs.
@@ -72,7 +72,7 @@ def allocated(state: ClusterState, node: Node) -> Allocated:
     others = foreign_load(node, (versioned.record for versioned in vms))
     return Allocated(
         vcpus=sums.vcpus + others.vcpus,
-        memory_mib=sums.memory_mib + others.memory_mib,
+        memory_mib=sums.memory_mib + others.memory_mib + helper_load(node).memory_mib,
         vms=sums.count,
     )
 

@@ -182,6 +182,8 @@ def test_kept_sums_follow_every_change(world: World) -> None:
     check(4)
     put(world, replace(vms[1], spec=replace(vms[1].spec, vcpus=7)))
     check(4)
+    put(world, replace(world.state.nodes[nodes[1]].record, helpers=2))
+    check(4)
     world.state.remove(Vm, vms[2].id)
     check(3)
     assert len(node_rows._parts[nodes[0]]) == 2
