@@ -14,7 +14,7 @@ from agent.guest.console_streams import DialConsole
 from agent.hypervisor.file_helpers import FileHelpers
 from agent.hypervisor.restores import Export
 from agent.relay.port import VaultExports
-from shared.derived.problems import problem_of
+from shared.derived.problems import problem, problem_of
 from shared.errors import HypervisorError, NotFound, NovacronError
 from shared.messages.browse_orders import AskHelper, BrowseOrder, EndHelper, HelperState, RunHelper
 from shared.messages.queries import Query
@@ -32,6 +32,8 @@ class _Job:
     def __init__(self, helper: Helper, slot: int) -> None:
         self.helper, self.slot = helper, slot
         self.problem: Problem | None = None
+        # From then on it is not cancelled, which would leave its guest or its relays behind.
+        self.is_ending = False
         self.task: asyncio.Task[None]
 
     def state(self) -> HelperState:
@@ -42,7 +44,8 @@ class _Job:
         return HelperState(stage=Stage.WORKING if self.helper.is_ready else Stage.WAITING)
 
     async def end(self) -> None:
-        if not self.task.cancelling():
+        if not self.is_ending:
+            self.is_ending = True
             self.task.cancel()
         await asyncio.wait([self.task])
 
@@ -83,7 +86,7 @@ class BrowseOrders:
 
     def _ask(self, order: AskHelper) -> HelperState:
         job = self._jobs.get(order.work)
-        if job is None or not job.helper.is_ready or job.task.cancelling():
+        if job is None or not job.helper.is_ready or job.is_ending:
             raise NotFound("the helper has ended")
         job.helper.ask(order)
         return job.state()
@@ -106,13 +109,20 @@ class BrowseOrders:
                 )
             ]
             async with self._helpers.running(job.slot, disks) as ports:
-                await job.helper.serve(ports)
+                try:
+                    await job.helper.serve(ports)
+                finally:
+                    job.is_ending = True
         except NovacronError as error:
             fault = self._fault(order)
             failure = HypervisorError(f"{error}: {fault}") if fault else error
             log.warning("the helper of %s has failed: %s", order.work, failure)
             job.problem = problem_of(failure)
+        except Exception:
+            log.exception("the helper of %s has failed unexpectedly", order.work)
+            job.problem = problem("internal", "the helper has failed: see its agent's log")
         finally:
+            job.is_ending = True
             await self._close_relays(order.work, len(order.disks))
 
     def _fault(self, order: RunHelper) -> str:
