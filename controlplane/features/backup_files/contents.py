@@ -46,7 +46,7 @@ class FileContent:
 
 
 class Archive:
-    """A pax archive whose members are all below the directory ``top``."""
+    """A tar archive whose members are all below the directory ``top``."""
 
     def __init__(self, top: bytes) -> None:
         self._top, self._padding = top, 0
@@ -62,7 +62,9 @@ class Archive:
             info.linkname = _text(entry.target.encode("latin-1"))
         holes = _as_sparse(info, entry) if info.size < entry.size else b""
         padding, self._padding = self._padding, -info.size % BLOCK
-        return bytes(padding) + info.tobuf(tarfile.PAX_FORMAT, "utf-8", "surrogateescape") + holes
+        # In a pax header, a name that is not UTF-8 needs a keyword that GNU tar warns about.
+        form = tarfile.PAX_FORMAT if holes else tarfile.GNU_FORMAT
+        return bytes(padding) + info.tobuf(form, "utf-8", "surrogateescape") + holes
 
     def data(self, data: memoryview) -> Iterator[memoryview]:
         yield data
