@@ -158,15 +158,18 @@ async def test_damaged_data_fails_the_read(
     assert problem.detail.startswith("disk vda is damaged at 1 MiB in backup backup-2: restore ")
 
 
-def test_forgotten_export_releases_its_backup_but_a_restore_does_not(tmp_path: Path) -> None:
+@pytest.mark.parametrize("offer", [OFFER, replace(OFFER, for_export=False, expires=True)])
+def test_forgotten_export_or_helper_releases_its_backup_but_a_restore_does_not(
+    tmp_path: Path, offer: OfferDisks
+) -> None:
     clock, engines = Mock(), Mock()
     engines.start.side_effect = lambda order, report: report({"event": "ready"}) or Mock()
     jobs = Jobs(engines, tmp_path, clock, Mock())
     clock.boottime_s.return_value = 0.0
     jobs.poll("restore-1", replace(OFFER, backup="backup-1", for_export=False))
-    jobs.poll(OFFER.work, OFFER)
+    jobs.poll(offer.work, offer)
     clock.boottime_s.return_value = EXPORT_UNUSED_LIMIT_S
-    jobs.poll(OFFER.work, OFFER)
+    jobs.poll(offer.work, offer)
     for periods, held in ((2, {"backup-1", "backup-2"}), (2.1, {"backup-1"})):
         clock.boottime_s.return_value = periods * EXPORT_UNUSED_LIMIT_S
         jobs.clean_up()

@@ -37,7 +37,6 @@ from shared.errors import (
     Disconnected,
     FieldError,
     Forbidden,
-    NotFound,
     Unauthenticated,
     Unavailable,
     ValidationFailed,
@@ -161,10 +160,11 @@ async def _connect(
 
     try:
         return await context.ports[AgentStreams].connect(journal_of(operation).node, query)
-    except (NotFound, Unavailable) as error:
+    except Unavailable as error:
         # Its text names nodes and replicas, which a tenant's members must not see.
         log.info("%s: the helper does not answer: %s", operation.id, error)
-        raise HelperStarting("the backup's helper has ended: repeat the request") from error
+        why = f"has ended, or is busy with {frames.PORTS - 1} downloads"
+        raise HelperStarting(f"the backup's helper {why}: repeat the request") from error
 
 
 async def _stay_alive(stream: AgentStream) -> None:

@@ -1,0 +1,1 @@
+"""Unit tests of ``controlplane/features/backup_files``."""

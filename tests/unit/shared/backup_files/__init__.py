@@ -1,0 +1,1 @@
+"""Unit tests of ``shared/backup_files``."""
