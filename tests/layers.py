@@ -19,6 +19,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "shared.parts.attachments",
         "shared.derived.busy_moments",
         "shared.parts.cluster.settings",
+        "shared.parts.containers",
         "shared.parts.cpu_models",
         "shared.derived.live_changes",
         "shared.derived.unpinned_vms",

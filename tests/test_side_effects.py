@@ -14,8 +14,13 @@ from tests.source_tree import PACKAGES, dotted, files, files_of_layer, imports, 
 
 CODE = files(*PACKAGES)
 
-# Where processes are started; they are to outlive the one that does, or to replace it.
-SPAWNS = {"agent/relay/spawn.py", "controlplane/cli/core/plugins.py"}
+# Where processes are started; they are to outlive the one that does, or to replace it. The last
+# runs in a helper guest, which would take long to import ``subprocess``.
+SPAWNS = {
+    "agent/relay/spawn.py",
+    "controlplane/cli/core/plugins.py",
+    "agent/browse/guest/system.py",
+}
 # Where randomness comes from; everybody else is handed a ``random.Random``.
 DRAWS: dict[str, str] = {
     "agent/__main__.py": "the agent's wiring",
@@ -36,6 +41,7 @@ DRAWS: dict[str, str] = {
 DECLARATIONS = {"needs", "needs_either", "open_to_everyone"}
 # The public coroutines of services that take a principal and have no such declaration.
 CALLED_BY_USE_CASES: dict[str, str] = {
+    "ask_helper": "is a step of listing and downloading a backup's files",
     "await_end": "waits for an operation that its caller has started",
     "carry_out": "runs a use case, which has its own",
     "check_capacity": "is a step of the use cases that add or grow disks",
@@ -49,6 +55,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "exchange_token": "is a way of ``open_session``",
     "find_backup": "finds what its caller may see or change",
     "find_operation": "finds what its caller may see or change",
+    "find_path": "finds what its caller may see",
     "followed": "continues what ``start`` has let begin",
     "get_item": "the permission depends on the resource's kind",
     "complete_login": "is a way of ``open_session``",
@@ -72,6 +79,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
     "action_command": "names the author of a use case's command",
+    "ask_helper": "checks again what its caller has, while a download lasts",
     "begin_sign_on": "begins a login",
     "change_command": "names the author of a use case's command",
     "check_reads_events": "checks the caller's rights in all tenants",
@@ -278,6 +286,9 @@ def test_only_wiring_reads_the_environment() -> None:
     # The command line's terminal follows the convention NO_COLOR.
     assert readers - {"controlplane/cli/core/terminal.py"} <= {
         "agent/__main__.py",
+        # Both only pass it on to the programs that they run.
+        "agent/browse/guest/system.py",
+        "agent/containers/initrds.py",
         "agent/containers/__main__.py",
         "controlplane/__main__.py",
         "controlplane/cli/main.py",

@@ -37,6 +37,8 @@ ALL = files(*PACKAGES, "tests")
 TOP_LEVEL_TEXT = ("*.md", "*.toml", "*.yml", "*.yaml", "*.service", "*.j2", "*.sh")
 
 BANNED_NAMES = {"base", "common", "helper", "helpers", "manager", "misc", "util", "utils"}
+# These are about the guests called helpers, which read files from backups.
+ABOUT_HELPERS = re.compile(r"agent/browse/|/backup_files/|file_helpers\.py|/helper_initrd\.py")
 # Pictures of the docs, and what Python makes beside modules.
 BINARY = {".png", ".pyc"}
 # Spelled in parts, so that this file does not break its own rule.
@@ -76,6 +78,7 @@ TLS_CONTEXT_MODULES = (
 # Modules that nothing imports: a process begins there, or a test reaches them by name.
 ENTRY_POINTS = {
     "agent.__main__",
+    "agent.browse.guest.main",
     # The names by which agents of release 0.4 start processes.
     "agent.certificate_request",
     "agent.relay_dial",
@@ -188,7 +191,9 @@ def _parts(block: ast.stmt) -> Iterator[tuple[int, list[ast.stmt]]]:
 
 @for_every(ALL)
 def test_a_module_is_named_for_what_it_owns(file: str) -> None:
-    assert not words(Path(file).stem) & BANNED_NAMES
+    own = {"helper", "helpers"} if ABOUT_HELPERS.search(file) else set()
+
+    assert not words(Path(file).stem) & BANNED_NAMES - own
 
 
 @for_every(ALL)
