@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import tarfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -51,6 +52,7 @@ COMMANDS_BEFORE = {
     "disaster-recovery": ("tenant create web",),
     "export": ("vm create web-1 --template web",),
     "federation": ("tenant create web",),
+    "file-restore": ("vm create web-1 --template web", "backup run web-1 --target main"),
     "hot-plug": ("vm create web-1 --template web",),
     "limits": ("vm create web-1 --template web",),
     "networks": (f"{PUBLIC} --last 192.0.2.199",),
@@ -71,6 +73,8 @@ def prepare(page: str, reader: Reader) -> list[str]:
             write("accessKeys.csv", clouds.KEY)
         case "containers":
             write("pw", registry.PASSWORD)
+        case "file-restore":
+            words[-1] = reader.get("backups")["items"][0]["id"]
         case "holds" | "recover-vms":
             reader.mark_restored()
         case "images":
@@ -159,6 +163,21 @@ def test_running_vms_start_again_after_a_shutdown_of_all_nodes(reader: Reader) -
     reader.power_on("n1", "n2", "n3")
     reader.run(*start)
     reader.wait_for(lambda: state() == [("Running", 2), ("Running", 2), ("Stopped", 1)])
+
+
+def test_file_and_then_its_vm_are_restored(reader: Reader) -> None:
+    backup = prepare("file-restore", reader)[-1]
+    for _, *words in GUIDES["file-restore"]:
+        said = reader.run(*(backup if word == "BACKUP" else word for word in words))
+    assert Path("fstab").read_text().startswith("LABEL=root")
+    assert said.endswith(f"novacron backup get {backup} /root/2/etc/fstab\n")
+    reader.run("backup", "get", backup, "/root/2")
+    with tarfile.open("root-2.tar") as archive:
+        assert archive.getmember("root-2/etc/os-release").issym()
+
+    # As in the tutorial, the backup still has its helper.
+    reader.run("vm", "stop", "web-1")
+    reader.run("backup", "restore", backup, "--over", "web-1", "--yes")
 
 
 def test_prepared_vm_is_reused_by_clones(reader: Reader) -> None:

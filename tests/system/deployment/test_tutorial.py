@@ -47,4 +47,6 @@ def test_tutorial_restores_the_deleted_file(tmp_path: Path) -> None:
         publish_image(server, ensure_debian_image())
         output = server.run(as_user(f"({tutorial_script()}) 2>&1 | tee log"), LIMIT_S)
     print(output)
-    assert output.splitlines()[-1] == "important data"
+    lines = output.splitlines()
+    assert lines[-1] == "important data"
+    assert lines.count("important data") == 2, "once from the download, and once from the restore"
