@@ -63,6 +63,9 @@ const WORDS = {
   close: "closing the disks",
   delete: "deleting the temporary clone",
   publish: "copying to the replicas",
+  helper: "starting the helper guest",
+  serve: "serving files",
+  dismiss: "ending the helper guest",
 };
 /** What a step means in operations of one kind only. @type {Record<string, string>} */
 const WORDS_OF_KIND = {

@@ -34,6 +34,8 @@ const PATHS = {
   unplugged: "M1 8h2M13 8h2M6 4.5v7a3.2 3.5 0 010-7zM10 4.5v7a3.2 3.5 0 000-7z",
   layers: "M8 2l6 3-6 3-6-3zM2 8l6 3 6-3M2 11l6 3 6-3",
   archive: "M2 3h12v3H2zM3 6v7.5h10V6M6.5 9h3",
+  folder: "M2 3.5h4.5L8 5h6v8H2z",
+  file: "M4 2h5l3 3v9H4zM9 2v3h3",
   pin: "M8 14.5L4.3 9a4.5 4.5 0 117.4 0zM8 6v1",
   trend: "M2 12l4-4 3 2 5-6M10.5 4H14v3.5",
   bulb: "M6 11.5v-2a4 4 0 114 0v2zM6.5 14h3",

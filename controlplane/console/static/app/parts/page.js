@@ -149,10 +149,10 @@ export function Words({ text }) {
 
 /**
  * A problem in words, what to do, and the id under which the replica's log has it.
- * @param {{problem: ApiProblem | Error | null | undefined, retry?: () => unknown, title?: string}}
- *   props
+ * @param {{problem: ApiProblem | Error | null | undefined, retry?: () => unknown, title?: string,
+ *   isVerbatim?: boolean}} props `isVerbatim`: the message quotes a guest, and has no markup
  */
-export function ProblemBand({ problem, retry, title }) {
+export function ProblemBand({ problem, retry, title, isVerbatim }) {
   if (!problem) return null;
   const known = /** @type {Partial<ApiProblem>} */ (problem);
   return h(
@@ -162,7 +162,7 @@ export function ProblemBand({ problem, retry, title }) {
       actions: retry && (known.retryable ?? true) && h(Button, { onClick: retry }, "Retry"),
     },
     title && h("strong", null, `${title}: `),
-    h(Words, { text: problem.message }),
+    isVerbatim ? problem.message : h(Words, { text: problem.message }),
     known.errors?.length
       ? h(
           "ul",

@@ -46,6 +46,7 @@ export function Audit() {
         each.cause,
         each.address,
         each.request_id,
+        pathIn(each),
       ].join(" "),
     );
     return (listed ?? []).filter(test).reverse();
@@ -93,9 +94,16 @@ export function Audit() {
   );
 }
 
+/** Return the path that was read from a backup, if any. @param {AuditView} record */
+function pathIn({ action, changes }) {
+  return /^backup\.(list|download)_files$/.test(action) ? `${changes[0]?.after ?? ""}` : "";
+}
+
 /** @param {{record: AuditView}} props */
 function Record({ record }) {
   const { refused, count, changes } = record;
+  const path = pathIn(record);
+  const detail = path || record.cause || changes.map((each) => each.field).join(", ");
   const object = { kind: record.object_kind, id: record.object, name: record.object_name };
   const { word, shown } = wordsFor(object.kind, object.id, object.name);
   return h(
@@ -122,12 +130,13 @@ function Record({ record }) {
               count > 1 && ` · ${count} times`,
             )
           : h("span", null, `${verbOf(record.action)} ${word}`, h("strong", null, shown)),
-        h("span", { class: "quiet" }, record.cause || changes.map((each) => each.field).join(", ")),
+        h("span", { class: "quiet" }, detail),
       ),
-      changes.length > 0 && h(Changes, { changes }),
+      changes.length > 0 && !path && h(Changes, { changes }),
       h(Facts, {
         facts: [
           ["Time", fullTime(record.at)],
+          ["Path", path && h("code", null, path)],
           ["Cause", record.cause],
           ["Source address", record.address],
           ["Action", record.action],

@@ -178,6 +178,11 @@ function Actions({ backup }) {
     const title = `Export the backup of ${name}`;
     openDialog((close) => h(ExportDialog, { title, path, command, tenant: backup.tenant, close }));
   };
+  const browse = async () => {
+    const { FilesDialog } = await loaded(() => import("./files.js"));
+    openDialog((close) => h(FilesDialog, { first: backup, close }));
+  };
+  const files = { not: forbidden("vms:export"), label: `Files of ${name}`, onClick: browse };
   const { verification, judgement } = backup;
   /** @type {import("../../parts/overlay.js").Item[]} */
   const items = [
@@ -200,6 +205,7 @@ function Actions({ backup }) {
     judgement?.verdict === "unusual" &&
       !judgement.accepted &&
       h(Button, { key: "accept", not, label: `Accept ${name}`, onClick: accept }, "Accept…"),
+    h(Button, { key: "files", ...files }, "Files…"),
     !backup.many_moments &&
       h(
         Button,
