@@ -93,13 +93,14 @@ async def ask_helper(
     check_capacity(context)
     path, by = wanted.path(), principal.author
     command = RequestFiles(source=wanted.source, path=path, is_download=not page, by=by)
-    operation = await _serving(context, await context.execute(command))
+    loop = asyncio.get_running_loop()
+    until_s = loop.time() + START_WAIT_S
+    operation = await _serving(context, await context.execute(command), until_s)
     names = [name.decode("latin-1") for name in wanted.names]
     names[:1] = [str(journal_of(operation).disks.index(disk)) for disk in names[:1]]
     request = json.dumps({"path": names, **page}).encode()
-    stream = await _connect(context, operation, request, is_download=not page)
+    stream = await _connect(context, operation, request, until_s, is_download=not page)
     keepalives = asyncio.create_task(_stay_alive(stream))
-    loop = asyncio.get_running_loop()
     checked_s = loop.time()
     try:
         while piece := await _receive(stream):
@@ -121,10 +122,10 @@ async def ask_helper(
         stream.close()
 
 
-async def _serving(context: Context, operation_id: str) -> Operation:
+async def _serving(context: Context, operation_id: str, until_s: float) -> Operation:
     """Return an operation once its helper takes requests."""
     with contextlib.suppress(TimeoutError):
-        async with asyncio.timeout(START_WAIT_S):
+        async with asyncio.timeout_at(until_s):
             while (operation := context.state.find(Operation, operation_id)) and is_wanted(
                 operation
             ):
@@ -140,8 +141,10 @@ async def _serving(context: Context, operation_id: str) -> Operation:
 
 
 async def _connect(
-    context: Context, operation: Operation, request: bytes, *, is_download: bool
+    context: Context, operation: Operation, request: bytes, until_s: float, *, is_download: bool
 ) -> AgentStream:
+    """The port asks a refusing agent again, which is useless once the helper has ended."""
+
     def query(address: str, token: str) -> Query:
         order = AskHelper(
             work=operation.id,
@@ -158,11 +161,22 @@ async def _connect(
             payload=pack(order),
         )
 
+    async def end_with_helper(limit: asyncio.Timeout) -> None:
+        while (current := context.state.find(Operation, operation.id)) and is_wanted(current):
+            await context.state.changes.wait()
+        if not limit.expired():
+            limit.reschedule(0)
+
     try:
-        return await context.ports[AgentStreams].connect(journal_of(operation).node, query)
-    except Unavailable as error:
+        async with asyncio.timeout_at(until_s) as limit:
+            watching = asyncio.create_task(end_with_helper(limit))
+            try:
+                return await context.ports[AgentStreams].connect(journal_of(operation).node, query)
+            finally:
+                watching.cancel()
+    except (TimeoutError, Unavailable) as error:
         # Its text names nodes and replicas, which a tenant's members must not see.
-        log.info("%s: the helper does not answer: %s", operation.id, error)
+        log.info("%s: the helper does not answer: %r", operation.id, error)
         why = f"has ended, or is busy with {frames.PORTS - 1} downloads"
         raise HelperStarting(f"the backup's helper {why}: repeat the request") from error
 

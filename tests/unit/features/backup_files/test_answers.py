@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import io
 import json
 import os
@@ -10,23 +11,28 @@ import subprocess
 import tarfile
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import httpx
+import pytest
 from msgspec.structs import replace
 
 from agent.browse.guest.files import Files, FileSystem
 from controlplane.features.backup_files.answers import FILE_SYSTEMS_MAX, Entry
 from controlplane.features.backup_files.commands import SERVE, RequestFiles
 from controlplane.features.backup_files.contents import Archive
+from controlplane.features.backup_files.services.helpers import START_WAIT_S
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.ports.agent_streams import AgentStreams
 from shared.backup_files import frames
 from shared.backup_files.frames import frame, json_frame
+from shared.errors import NodeUnreachable
 from shared.messages.browse_orders import AskHelper
-from shared.records.backups import BackupSeries
+from shared.model import Operation
+from shared.records.backups import BackupSeries, Verification
 from shared.runtime.codec import unpack
 from shared.text.units import GIB, MIB
-from tests.worlds.api.world import SYSTEM
+from tests.worlds.api.world import BORN, SYSTEM
 from tests.worlds.features.api_restores import V1, Cell
 
 DIRECTORY, FILE, LINK = stat.S_IFDIR | 0o755, stat.S_IFREG | 0o644, stat.S_IFLNK | 0o777
@@ -165,6 +171,36 @@ async def test_failure_is_short_printable_text() -> None:
         assert (problem["code"], text in problem["detail"]) == (code, True), problem
         assert problem["detail"].isprintable()
         assert len(problem["detail"]) < 1500
+
+
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize(("event", "after_s"), [("error", 0), ("end", 1), ("none", START_WAIT_S)])
+async def test_request_that_the_agent_refuses_is_to_be_repeated(event: str, after_s: float) -> None:
+    async def refused(*_: object) -> None:
+        await asyncio.sleep(0 if event == "error" else 60)
+        raise NodeUnreachable("n1: the helper has ended")
+
+    def end_helper() -> None:
+        cell.state.remove(Operation, *cell.state.saga_ids())
+        cell.state.advanced(cell.state.revision + 1)
+
+    cell, loop = await HelperCell().serving(), asyncio.get_running_loop()
+    cell.context.ports[AgentStreams], began_s = AsyncMock(connect=refused), loop.time()
+    if event == "end":
+        loop.call_later(1, end_helper)
+    problem = (await cell.read(GET)).json()
+    assert (problem["code"], round(loop.time() - began_s)) == ("helper_starting", after_s)
+    assert "n1" not in problem["detail"]
+
+
+async def test_backup_that_is_marked_bad_is_refused_also_by_its_running_helper() -> None:
+    cell = await HelperCell().serving()
+    (stored,) = cell.state.all_of(BackupSeries)
+    bad = replace(stored.record.backups[0], verification=Verification(at=BORN, problem="damage"))
+    cell.state.put(replace(stored.record, backups=(bad,)), cell.state.revision)
+    for route in (LIST, GET):
+        answer = await cell.read(route)
+        assert (answer.status_code, "marked bad (damage)" in answer.text) == (409, True)
 
 
 async def test_extreme_values_are_listed_and_archived() -> None:
