@@ -23,6 +23,7 @@ from shared.runtime.codec import pack, unpack
 pytestmark = pytest.mark.virtual_clock
 
 DATA, END = frames.frame(frames.DATA, b"data"), frames.json_frame(frames.END, {})
+IO_ERROR = frames.json_frame(frames.END, {"code": frames.IO_ERROR})
 TOKENS = {"root": "a", "data": "b"}
 # Two relays open, and the guest starts; each takes a second, and as long to end.
 START_S = 3
@@ -60,7 +61,7 @@ class Replica:
 
     async def receive(self) -> ConsoleData:
         await asyncio.sleep(10**6 if self.is_silent else 1)
-        if self.data.endswith(END):
+        if self.data.endswith((END, IO_ERROR)):
             raise Disconnected("done")
         return ConsoleData(data=b"")
 
@@ -184,9 +185,6 @@ async def test_port_is_free_and_drained_after_each_outcome(answer: bytes, replic
     assert [it.data for it in later] == [END] * frames.PORTS
     assert await node.end() is Stage.DONE
     assert node.is_clean()
-
-
-IO_ERROR = frames.json_frame(frames.END, {"code": frames.IO_ERROR})
 
 
 @pytest.mark.parametrize(
