@@ -40,6 +40,12 @@ class _End(msgspec.Struct):
     detail: str = ""
 
 
+class _Decoder(frames.Decoder):
+    """Keeps the end, since a replica that has it may leave before its sending returns."""
+
+    end = _End()
+
+
 class Helper:
     """``is_ready`` while it takes requests."""
 
@@ -61,7 +67,7 @@ class Helper:
     async def serve(self, ports: Sequence[ConsoleEnd]) -> None:
         """Take requests until none has come for long. Raises HypervisorError."""
         for port in ports:
-            if (greeting := await _read_answer(port, frames.Decoder(), _drop)).code:
+            if (greeting := await _read_answer(port, _Decoder(), _drop)).code:
                 detail = greeting.detail.encode("latin-1", "replace")[:DETAIL_CHARS_MAX]
                 raise HypervisorError(escaped(detail) or _IO_ERROR)
             self._free.put_nowait(port)
@@ -120,11 +126,10 @@ class Helper:
 
 async def _forward(port: ConsoleEnd, channel: ConsoleChannel) -> _End:
     """Pass an answer to a replica. If that leaves first, cancel the request and drop the rest."""
-    decoder, end = frames.Decoder(), _End()
+    decoder = _Decoder()
 
     async def send() -> None:
-        nonlocal end
-        end = await _read_answer(port, decoder, lambda data: channel.send(ConsoleData(data=data)))
+        await _read_answer(port, decoder, lambda data: channel.send(ConsoleData(data=data)))
         # gRPC drops unsent data when a stream ends, so the replica ends it.
         await asyncio.Event().wait()
 
@@ -136,7 +141,7 @@ async def _forward(port: ConsoleEnd, channel: ConsoleChannel) -> _End:
     with contextlib.suppress(Disconnected, TimeoutError):
         await until_one_ends(send(), await_end())
     if decoder.has_ended:
-        return end
+        return decoder.end
     await port.write(frames.CANCEL)
     try:
         async with asyncio.timeout(SILENCE_LIMIT_S):
@@ -146,24 +151,34 @@ async def _forward(port: ConsoleEnd, channel: ConsoleChannel) -> _End:
 
 
 async def _read_answer(
-    port: ConsoleEnd, decoder: frames.Decoder, take: Callable[[bytes], Awaitable[None]]
+    port: ConsoleEnd, decoder: _Decoder, take: Callable[[bytes], Awaitable[None]]
 ) -> _End:
     """Read up to the end of an answer. Raises HypervisorError, and what ``take`` raises."""
-    end = _End()
+    unsent: list[bytes] = []
+    unsent_bytes = 0
     while not decoder.has_ended:
+        has_only_data = True
         try:
             async with asyncio.timeout(SILENCE_LIMIT_S):
                 piece = await port.read()
             for kind, payload in decoder.feed(piece):
-                end = msgspec.json.decode(payload, type=_End) if kind == frames.END else end
+                if kind == frames.END:
+                    decoder.end = msgspec.json.decode(payload, type=_End)
+                has_only_data &= kind == frames.DATA
         except TimeoutError:
             raise HypervisorError(f"the helper was silent for {SILENCE_LIMIT_S:.0f} s") from None
         except (ValueError, RecursionError):
             piece = b""
         if not piece:
             raise HypervisorError(_CRASHED)
-        await take(piece)
-    return end
+        unsent.append(piece)
+        unsent_bytes += len(piece)
+        # A frame arrives in many pieces, and a message for each would take most of the CPU time.
+        is_short = unsent_bytes < frames.PAYLOAD_BYTES_MAX
+        if not (has_only_data and decoder.is_within_data and is_short):
+            await take(b"".join(unsent))
+            unsent, unsent_bytes = [], 0
+    return decoder.end
 
 
 async def _drop(_: bytes) -> None:

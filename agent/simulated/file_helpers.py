@@ -130,7 +130,7 @@ def _answer(disks: Sequence[Mapping[int, int]], request: bytes) -> list[bytes]:
             return os.fsencode(root)
 
         files = Files((*_FIRST_DISK, *further), mount, lambda: lambda: None)
-        return list(files.answer(**json.loads(request)))
+        return list(map(bytes, files.answer(**json.loads(request))))
 
 
 def _write_tree(root: Path, contents: Mapping[str, bytes | str]) -> None:

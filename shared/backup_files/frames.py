@@ -27,8 +27,12 @@ class BadFrame(ValueError):
     pass
 
 
+def head(kind: bytes, length: int) -> bytes:
+    return _HEAD.pack(kind, length)
+
+
 def frame(kind: bytes, payload: bytes) -> bytes:
-    return _HEAD.pack(kind, len(payload)) + payload
+    return head(kind, len(payload)) + payload
 
 
 def json_frame(kind: bytes, fields: object) -> bytes:
@@ -42,6 +46,10 @@ class Decoder:
         self.has_ended = False
         self._buffer = b""
         self._data_left = 0
+
+    @property
+    def is_within_data(self) -> bool:
+        return self._data_left > 0
 
     def feed(self, piece: bytes) -> Iterator[tuple[bytes, memoryview]]:
         """Yield kinds and payloads; that of DATA may come in several parts. Raises BadFrame."""

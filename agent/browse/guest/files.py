@@ -5,9 +5,10 @@ from __future__ import annotations
 
 import bisect
 import errno
+import fcntl
 import os
 import stat
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterator, Sequence
 
 from shared.backup_files import frames
 from shared.backup_files.frames import json_frame
@@ -18,6 +19,11 @@ NAMES_MAX = 1_000_000
 LINKS_MAX = 40
 # A smaller file is read whole, which saves looking for its holes.
 SPARSE_BYTES_MIN = 1024 * 1024
+# A larger one bypasses the page cache, which takes most of an emulated guest's time.
+DIRECT_BYTES_MIN = 128 * 1024
+PAGE_BYTES = 4096
+
+Frames = Iterator[bytes | memoryview]
 
 
 class Failure(Exception):
@@ -54,14 +60,18 @@ class Files:
         # The directory whose pages are being listed, and its names.
         self._listed: tuple[bytes, list[bytes]] = b"", []
 
-    def answer(self, path: Sequence[str], after: str = "", limit: int = 0) -> Iterator[bytes]:
+    def answer(
+        self, path: Sequence[str], after: str = "", limit: int = 0, buffer: memoryview | None = None
+    ) -> Frames:
         """Yield the frames of a listing, or without a ``limit`` of a download.
 
         ``path`` is a disk's position, the name of a file system there, and the names in that.
+        Large files are read into ``buffer``, which consists of whole pages. With one, a frame is
+        valid only until the next is taken.
         """
         check, end = self._watch(), {}
         try:
-            yield from self._answer(path, after.encode("latin-1"), limit)
+            yield from self._answer(path, after.encode("latin-1"), limit, buffer)
         except Failure as failure:
             end = failure.fields
         except OSError as error:
@@ -76,7 +86,9 @@ class Files:
             self._listed = b"", []
         yield json_frame(frames.END, end)
 
-    def _answer(self, path: Sequence[str], after: bytes, limit: int) -> Iterator[bytes]:
+    def _answer(
+        self, path: Sequence[str], after: bytes, limit: int, buffer: memoryview | None
+    ) -> Frames:
         place = list(path[:2])
         found = [it for it in self._file_systems if [str(it.disk), it.name][: len(place)] == place]
         yield from (json_frame(frames.FILE_SYSTEM, vars(it)) for it in found)
@@ -88,7 +100,7 @@ class Files:
             raise Failure(frames.UNREADABLE, found[0].reason)
         file = _resolve(self._mount(found[0]), [name.encode("latin-1") for name in path[2:]])
         if not limit:
-            yield from _tree(file)
+            yield from _tree(file, buffer)
             return
         status = os.lstat(file)
         yield _entry(file, status, 0)
@@ -177,7 +189,7 @@ def _entry(
     return json_frame(frames.ENTRY, fields)
 
 
-def _tree(top: bytes) -> Iterator[bytes]:
+def _tree(top: bytes, buffer: memoryview | None) -> Frames:
     """Yield a file, or a directory with all below it, depth first and in the order of names."""
     parent, _, name = top.rpartition(b"/")
     levels = [(parent, iter([name]))]
@@ -189,22 +201,24 @@ def _tree(top: bytes) -> Iterator[bytes]:
         path, depth = b"%s/%s" % (directory, name), len(levels) - 1
         status = os.lstat(path)
         if stat.S_ISREG(status.st_mode):
-            yield from _file(path, status, depth)
+            yield from _file(path, status, depth, buffer)
             continue
         yield _entry(path, status, depth)
         if stat.S_ISDIR(status.st_mode):
             levels.append((path, iter(_names(path))))
 
 
-def _file(path: bytes, status: os.stat_result, depth: int) -> Iterator[bytes]:
+def _file(path: bytes, status: os.stat_result, depth: int, buffer: memoryview | None) -> Frames:
     file = os.open(path, os.O_RDONLY | os.O_NOFOLLOW)
     try:
         extents = _extents(file, status.st_size)
         yield _entry(path, status, depth, extents)
         for start, length in extents:
             offset, end = start, start + length
+            if buffer is not None and length >= DIRECT_BYTES_MIN:
+                offset = yield from _direct(file, start, end, buffer)
             while offset < end:
-                data = os.pread(file, min(end - offset, frames.PAYLOAD_BYTES_MAX), offset)
+                data = os.pread(file, min(end - offset, DIRECT_BYTES_MIN), offset)
                 if not data:
                     raise OSError(errno.EIO, "it is shorter than its size")
                 offset += len(data)
@@ -213,6 +227,31 @@ def _file(path: bytes, status: os.stat_result, depth: int) -> Iterator[bytes]:
         raise OSError(error.errno, error.strerror, path) from error
     finally:
         os.close(file)
+
+
+def _direct(
+    file: int, offset: int, end: int, buffer: memoryview
+) -> Generator[memoryview, None, int]:
+    """Yield DATA frames without copying, as far as the file system allows. Return that offset."""
+    try:
+        fcntl.fcntl(file, fcntl.F_SETFL, os.O_DIRECT)
+        while offset < end:
+            left = end - offset
+            space = buffer[PAGE_BYTES:][: left + -left % PAGE_BYTES]
+            if not (count := min(os.preadv(file, [space], offset), left)):
+                break
+            for done in range(0, count, frames.PAYLOAD_BYTES_MAX):
+                start, length = PAGE_BYTES + done, min(count - done, frames.PAYLOAD_BYTES_MAX)
+                # A head replaces the end of the frame before it, which has been sent.
+                head = frames.head(frames.DATA, length)
+                buffer[start - len(head) : start] = head
+                yield buffer[start - len(head) : start + length]
+            offset += count
+    except OSError as error:
+        if error.errno != errno.EINVAL:
+            raise
+    fcntl.fcntl(file, fcntl.F_SETFL, 0)
+    return offset
 
 
 def _extents(file: int, size: int) -> list[tuple[int, int]]:

@@ -3,20 +3,22 @@
 from __future__ import annotations
 
 import json
+import mmap
 import os
 import select
 import threading
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 from agent.browse.guest.disks import Disks
-from agent.browse.guest.files import Failure, Files
+from agent.browse.guest.files import PAGE_BYTES, Failure, Files, Frames
 from agent.browse.guest.system import KernelLog, load_modules
 from shared.backup_files import frames
 
 # Small frames are collected, since each write waits for QEMU.
 WRITE_BYTES_MIN = 32 * 1024
+# A port queues up to 4 MiB, which it sends while the next piece is read.
+READ_BYTES = 2 * 1024 * 1024
 _POLL_S = 0.01
 
 
@@ -24,16 +26,17 @@ class Port:
     def __init__(self, path: Path) -> None:
         self._file = os.open(path, os.O_RDWR)
         self._input = b""
+        self._buffer = memoryview(mmap.mmap(-1, PAGE_BYTES + READ_BYTES, mmap.MAP_PRIVATE))
 
     def serve(self, files: Files) -> None:
         """Answer requests until the agent closes the port."""
         try:
             while request := self._request():
-                self._send(files.answer(**json.loads(request)))
+                self._send(files.answer(**json.loads(request), buffer=self._buffer))
         finally:
             os._exit(0)
 
-    def write(self, data: bytes) -> None:
+    def write(self, data: bytes | bytearray | memoryview) -> None:
         rest = memoryview(data)
         while rest:
             rest = rest[os.write(self._file, rest) :]
@@ -46,16 +49,19 @@ class Port:
         request, _, self._input = self._input.lstrip(frames.CANCEL).partition(b"\n")
         return request
 
-    def _send(self, answer: Iterator[bytes]) -> None:
-        unsent = b""
+    def _send(self, answer: Frames) -> None:
+        unsent, has_written = bytearray(), False
         for frame in answer:
-            if len(unsent) >= WRITE_BYTES_MIN:
+            # Only before a frame, so that no answer gets a second END.
+            if has_written and (self._input or select.select([self._file], [], [], 0)[0]):
+                unsent += frames.json_frame(frames.END, {"code": frames.UNREADABLE})
+                break
+            if has_written := len(unsent) + len(frame) >= WRITE_BYTES_MIN:
                 self.write(unsent)
-                unsent = b""
-                if self._input or select.select([self._file], [], [], 0)[0]:
-                    unsent = frames.json_frame(frames.END, {"code": frames.UNREADABLE})
-                    break
-            unsent += frame
+                self.write(frame)
+                unsent.clear()
+            else:
+                unsent += frame
         self.write(unsent)
 
 

@@ -31,6 +31,8 @@ from shared.parts.virtualization import KvmFinding
 
 # Devices on the root bus need no PCIe ports, which the guest would take time to probe.
 _FIRST_PCI_SLOT = 2
+# Clearing the buffer of each write slows downloads, and a helper's memory has only its backup.
+_CMDLINE = f"{CMDLINE} panic=-1 oops=panic init_on_alloc=0"
 
 
 class LibvirtFileHelpers:
@@ -106,7 +108,7 @@ class LibvirtFileHelpers:
             if not (path := self._settings.artefact(artefact)).is_file():
                 raise ArtefactMissing(f"this node has no artefact {artefact!r}")
             etree.SubElement(boot, tag).text = str(path)
-        etree.SubElement(boot, "cmdline").text = f"{CMDLINE} panic=-1 oops=panic"
+        etree.SubElement(boot, "cmdline").text = _CMDLINE
         features = etree.SubElement(root, "features")
         features.extend((etree.Element("acpi"), etree.Element("apic")))
         etree.SubElement(root, "on_reboot").text = "destroy"
