@@ -51,10 +51,13 @@ devices {
     use_devicesfile = 0
     hints = "none"
 }
-activation { udev_sync = 0 udev_rules = 0 verify_udev_operations = 0 monitoring = 0 reserved_memory = 0 use_mlockall = 1 }
+activation {
+    udev_sync = 0 udev_rules = 0 verify_udev_operations = 0
+    monitoring = 0 reserved_memory = 0 use_mlockall = 1
+}
 global { thin_check_executable = "" cache_check_executable = "" event_activation = 0 }
 backup { backup = 0 archive = 0 }
-"""  # noqa: E501
+"""
 _LIST_MODULES = f"""\
 import sys
 sys.path.insert(0, sys.argv[1])

@@ -52,6 +52,7 @@ async def send(
     return await client.request(
         route.method,
         route.path.format(**names),
+        params={"path": "/"} if route.path.endswith("/files/content") else None,
         json=BODIES.get(name_of(route), {}) if route.method not in ("GET", "DELETE") else None,
         headers=headers,
     )

@@ -36,8 +36,8 @@ from tests.worlds.samples.backups import BACKUP
 from tests.worlds.samples.imports import COPIED, SOURCE
 from tests.worlds.samples.recovery import RECOVERY
 
-# These need a hub or a member.
-FEDERATED = re.compile("/federation/|{cell}")
+# These need a hub, a member or a helper guest.
+NOT_ASKED = re.compile("/federation/|{cell}|{backup}/files")
 PUBLIC_KEY = (
     "ssh-ed25519 AAAAC3NzaC1lZDI1NTE5AAAAIAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAAA ada@home"
 )
@@ -247,7 +247,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
         restored = Restored(backup_at=BORN, at=BORN, recovering=False, awaits_review=True)
         world.state.put(replace(world.state.cluster(), restored=restored), world.state.revision)
         for route in ROUTES:
-            if route.method != "GET" or route.view is None or FEDERATED.search(route.path):
+            if route.method != "GET" or route.view is None or NOT_ASKED.search(route.path):
                 continue
             unnamed = set(re.findall(r"\{(\w+)\}", route.path)) - names.keys()
             assert not unnamed, f"create {unnamed} in this test, and add the name to names"
