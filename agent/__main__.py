@@ -128,7 +128,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     """Serve until a signal stops the process; guests stay as they are."""
     systemd = Systemd(os.environ)
     tls, rng = _material(config), random.SystemRandom()
-    node = _node_facts(config)
+    node, probe_asked = _node_facts(config), asyncio.Event()
     disk, sampling = ThreadOffload("fence"), ThreadOffload("sampling")
     hashing = ThreadOffload("images", threads=FETCHES_AT_ONCE_MAX)
     state, clock = FileLog(config.fence_file), SystemClock()
@@ -168,7 +168,6 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     await metrics.start(*host_and_port(config.metrics.listen))
     relays.start(*host_and_port(listening_at(config.relay.listen, config.address)))
     log.info("serving", extra={"node": node.name, "boot": node.boot_id})
-    probe_asked = asyncio.Event()
     finding = store_and_reprobe(hypervisor, config.state_dir, node.boot_id, probe_asked)
     probing = asyncio.ensure_future(finding)
     try:

@@ -270,7 +270,6 @@ class Agent:
         self._guests = guests = ports.guests
         self._probes: ReadinessProbes | None = None
         self._deleted: DeletedDisks | None = None
-        self._helpers: BrowseOrders | None = None
         others: dict[QueryKind, Answering] = {}
         if guests is not None:
             self._consoles = ConsoleStreams(guests.consoles, guests.dial)
@@ -341,15 +340,6 @@ class Agent:
             )
         return await self._deleted.answer(query)
 
-    async def _answer_on_helpers(self, ports: AgentPorts, query: Query) -> bytes:
-        if self._helpers is None:
-            from agent.browse.orders import BrowseOrders
-
-            assert ports.file_helpers is not None, "the query is not answered otherwise"
-            assert ports.guests is not None, "the same"
-            self._helpers = BrowseOrders(ports.file_helpers(), ports.exports, ports.guests.dial)
-        return await self._helpers.answer(query)
-
     def _build_storage_jobs(
         self, node: NodeFacts, ports: AgentPorts, others: dict[QueryKind, Answering]
     ) -> None:
@@ -367,6 +357,7 @@ class Agent:
             answer_revert_query, self._vms.disks.changes, self.fence, self.reconciler.desired
         )
         others[QueryKind.DELETED] = partial(self._answer_on_deleted, ports)
+        self._helpers: BrowseOrders | None = None
         if ports.file_helpers is not None and ports.guests is not None:
             others[QueryKind.BROWSE] = partial(self._answer_on_helpers, ports)
         others[QueryKind.FILES] = self._files.answer
@@ -376,6 +367,15 @@ class Agent:
         self._standbys = build_standbys(node, ports, self._vms, self._offers)
         if self._standbys is not None:
             others[QueryKind.STANDBY] = self._standbys.answer
+
+    async def _answer_on_helpers(self, ports: AgentPorts, query: Query) -> bytes:
+        if self._helpers is None:
+            from agent.browse.orders import BrowseOrders
+
+            assert ports.file_helpers is not None, "the query is not answered otherwise"
+            assert ports.guests is not None, "the same"
+            self._helpers = BrowseOrders(ports.file_helpers(), ports.exports, ports.guests.dial)
+        return await self._helpers.answer(query)
 
     @property
     def node_id(self) -> str | None:

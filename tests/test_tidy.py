@@ -45,8 +45,8 @@ BINARY = {".png", ".pyc"}
 UNFINISHED = re.compile(
     r"\b(?:" + "|".join(("TO" + "DO", "FIX" + "ME", "X" * 3, "HA" + "CK")) + r")\b"
 )
-# Traces of the machine that the code was written on.
-PLACES = re.compile(r"(?<![\w.])/(?:wo" + r"rk|tmp/w)(?:/|\b)|/home/\w+/|/root/\.")
+# Traces of the machine that the code was written on; a path in a backup has a partition's number.
+PLACES = re.compile(r"(?<![\w.])/(?:wo" + r"rk|tmp/w)(?:/|\b)|(?<!/\d)/home/\w+/|/root/\.")
 REGISTRIES = re.compile(
     r"\b(?:[\w-]+\.)*(?:artifactory|nexus|jfrog|devpi|pypi\.org|pythonhosted|docker\.io|"
     r"ghcr\.io|quay\.io)\b",

@@ -153,7 +153,7 @@ class LibvirtDriver:
         return LibvirtDirectCopies(self._pools, self._settings.image_pool, relays)
 
     def file_helpers(self) -> FileHelpers:
-        from agent.libvirt.domains.file_helpers import LibvirtFileHelpers
+        from agent.libvirt.disks.file_helpers import LibvirtFileHelpers
 
         return LibvirtFileHelpers(self._link, self._settings, self.kvm)
 

@@ -116,8 +116,7 @@ async def simulated_agent(
     clock, rng = SystemClock(), Impatient()
     disk, sampling = ThreadOffload("fence"), ThreadOffload("sampling")
     log = FileLog(state_dir / "fence")
-    driver = SimulatedDriver(node, clock, SlowCalls())
-    dialler = Dialler(tls, rng)
+    driver, dialler = SimulatedDriver(node, clock, SlowCalls()), Dialler(tls, rng)
     downloads = DownloadStateFiles(state_dir / "images")
     agent = Agent(
         _facts(node),
