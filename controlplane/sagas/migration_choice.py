@@ -33,7 +33,7 @@ from controlplane.sagas.migration_refusals import blocked, unschedulable
 from controlplane.sagas.preflight import blockers_of
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import Candidate, explain, plan
-from controlplane.scheduler.reasons import ReasonCode
+from controlplane.scheduler.reasons import ReasonCode, lacks_helpers_memory
 from controlplane.scheduler.snapshot import Snapshot
 from shared.derived.problems import problem
 from shared.derived.standby_rules import copy_nodes
@@ -46,6 +46,8 @@ from shared.records.pools import Pool
 
 # A new boot is acknowledged within 10 s, and within 30 s if the recovery site is silent.
 ACKNOWLEDGEMENT_LIMIT = timedelta(minutes=1)
+# An idle helper of a backup notices within seconds that a VM needs its memory.
+HELPERS_LIMIT = timedelta(seconds=20)
 
 
 async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits | Writes:
@@ -106,6 +108,11 @@ async def no_destination(context: StepContext, vm: Vm, candidates: list[Candidat
     is_new_boot = {ReasonCode.UNACKNOWLEDGED_BOOT} in codes
     if is_new_boot and not context.is_over_limit(ACKNOWLEDGEMENT_LIMIT):
         return Waits("the VM's recovery site may still acknowledge a node's boot")
+    if not context.is_over_limit(HELPERS_LIMIT) and any(
+        (node := context.state.find(Node, it.node)) and lacks_helpers_memory(it.reasons, node)
+        for it in candidates
+    ):
+        return Waits("a helper that reads files from a backup may still end")
     check_nobody_stays(context, vm, candidates)
     wanted = journal_of(context.operation).requested
     raise StepFailed(await _refused(context, vm, wanted, candidates))

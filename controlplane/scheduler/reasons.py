@@ -7,13 +7,15 @@ reason is a code of a closed enum, a sentence and, for an amount, the two figure
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 
 from msgspec import Struct
 
 from controlplane.scheduler.node_view import NodeView
 from controlplane.scheduler.request import GroupKey, PlacementRequest
 from controlplane.scheduler.snapshot import Snapshot
+from controlplane.scheduler.vm_loads import helper_load
+from shared.model import Node
 from shared.parts.spec_parts import GroupRule
 
 
@@ -112,6 +114,15 @@ Check = Callable[[PlacementRequest, NodeView, PlacementContext], Reason | None]
 
 def context_of(snapshot: Snapshot, request: PlacementRequest) -> PlacementContext:
     return PlacementContext(snapshot, request.memory_needed_mib)
+
+
+def lacks_helpers_memory(reasons: Sequence[Reason], node: Node) -> bool:
+    """Return whether a node refuses a VM only for the memory of the helpers that read backups."""
+    return bool(reasons) and all(
+        reason.code is ReasonCode.INSUFFICIENT_MEMORY
+        and (reason.needed or 0) - (reason.free or 0) <= helper_load(node).memory_mib
+        for reason in reasons
+    )
 
 
 def listed(what: str, names: list[str]) -> str:

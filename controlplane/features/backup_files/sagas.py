@@ -29,11 +29,14 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.vault_jobs import ask_agent, ask_vault, poll_again, vault_of
-from controlplane.scheduler.reasons import ReasonCode
+from controlplane.scheduler.moves import move_request, restart_request
+from controlplane.scheduler.place import reasons_against
+from controlplane.scheduler.reasons import ReasonCode, lacks_helpers_memory
 from controlplane.scheduler.request import request_of
 from shared.derived.maintenance import is_shut_down
 from shared.derived.problems import problem, problem_of
 from shared.errors import BackupDamaged, NovacronError, Unavailable
+from shared.journals.migration import MigrationJournal
 from shared.messages.browse_orders import BrowseOrder, EndHelper, HelperState, RunHelper
 from shared.messages.queries import Query, QueryKind
 from shared.messages.vault import Accepted, EndJob, OfferDisks, Stage, VaultJobState, VaultPlace
@@ -48,6 +51,8 @@ PLACE_LIMIT = timedelta(seconds=8) * TIMEOUT_FACTOR
 ANSWER_LIMIT = timedelta(seconds=20) * TIMEOUT_FACTOR
 # The agent ends a helper that does not boot sooner than this.
 START_LIMIT = timedelta(minutes=5) * TIMEOUT_FACTOR
+# Bounds the work of each poll.
+WAITING_VMS_MAX = 50
 
 _GONE = (Stage.DONE, Stage.FAILED)
 
@@ -120,6 +125,8 @@ async def _serve(context: StepContext) -> Outcome:
         await _offer(context)
     with contextlib.suppress(Unavailable):
         helper = await _poll(context, {})
+        if helper.stage is Stage.WORKING and _keeps_vm_waiting(context):
+            helper = await _end_helper(context, context.operation, if_idle=True)
         if helper.stage is Stage.FAILED:
             await _fail(context, helper)
         if helper.stage is Stage.DONE:
@@ -189,7 +196,32 @@ def _must_leave(context: StepContext) -> bool:
         return True
     node = state.nodes[journal.node].record
     on_node = (state.operations[id_].record for id_ in state.operation_ids_on(node.id))
-    return node.maintenance is not None or any(other.kind == DRAIN for other in on_node)
+    is_emptied = node.maintenance is not None or any(other.kind == DRAIN for other in on_node)
+    return is_emptied and node.cordoned  # Before that, it would be placed there again.
+
+
+def _keeps_vm_waiting(context: StepContext) -> bool:
+    """Return whether a VM that waits to start or migrate would fit without the node's helpers."""
+    state = context.state
+    sagas = (state.operations[saga_id].record for saga_id in state.saga_ids())
+    moving = [
+        op.target
+        for op in sagas
+        if isinstance(op.saga, MigrationJournal) and not op.saga.destination
+    ]
+    waiting = (*moving, *state.vm_ids_to_start(), *state.vm_ids_to_place())
+    if (node := state.find(Node, journal_of(context.operation).node)) is None:
+        return False
+    for vm in filter(None, (state.find(Vm, vm_id) for vm_id in waiting[:WAITING_VMS_MAX])):
+        request = request_of(vm)
+        if (home := state.find(Node, vm.status.node or "")) is not None and home.is_off:
+            request = restart_request(vm, home)
+        elif home is not None and vm.status.migration is not None:
+            request = move_request(vm, home)
+        reasons = reasons_against(context.parts.capacity.current(), request, node.id)
+        if lacks_helpers_memory(reasons, node):
+            return True
+    return False
 
 
 async def _offer(context: StepContext) -> VaultJobState:
