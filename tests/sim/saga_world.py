@@ -8,7 +8,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections.abc import Awaitable, Callable, Coroutine
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from typing import Any
 
 from msgspec import Struct
@@ -21,6 +21,9 @@ from controlplane.commands.node.power_trial import POWER_TEST, WATCHDOG_TEST
 from controlplane.commands.operations import REVERT_RESTART
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from controlplane.commands.vm.migrations import MIGRATE
+from controlplane.features.backup_files.commands import BROWSE
+from controlplane.features.backup_files.schemas import FileListQuery
+from controlplane.features.backup_files.services.files import list_files
 from controlplane.features.backups.commands.backups import BACKUP
 from controlplane.features.backups.commands.copies import RECOVER
 from controlplane.features.backups.commands.restores import RESTORE, RESTORE_VOLUME
@@ -72,7 +75,7 @@ from controlplane.services.vm.disks import revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.states import OPERATION_ENDS, VmAction
-from shared.errors import StateConflict
+from shared.errors import NovacronError, StateConflict
 from shared.journals.rebalancing import REBALANCE
 from shared.journals.selftests import SELFTEST
 from shared.model import (
@@ -434,6 +437,11 @@ async def _verify(world: SagaWorld, target: str) -> None:
     await verify_backup(world.cluster.context(), ADMIN, target, VerifyOrder(boot=True))
 
 
+async def _browse(world: SagaWorld, target: str) -> None:
+    with suppress(NovacronError):
+        await list_files(world.cluster.context(), ADMIN, target, FileListQuery())
+
+
 async def _copied_to_a_bucket(world: SagaWorld) -> str:
     await _backed_up_and_running(world)
     order = BucketCopyOrder(url="s3://acme/main", access_key_id="id", secret_access_key="secret")
@@ -493,6 +501,7 @@ SETUPS: dict[str, Setup] = {
     RESTORE_VOLUME: Setup(_backed_up_and_running, _restore_volume, back=("web",)),
     STANDBY_START: Setup(_lost_with_a_standby, _start_from_standby, back=("web",)),
     VERIFY: Setup(_backed_up_and_running, _verify, back=("web",)),
+    BROWSE: Setup(_backed_up_and_running, _browse, back=("web",)),
     RECOVER: Setup(_copied_to_a_bucket, _recover, back=("web",)),
     SELFTEST: Setup(_written_vm, _selftest, back=("web",)),
     EXPORT: Setup(_written_vm, saga_exports.export, back=("web",)),

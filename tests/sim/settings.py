@@ -48,6 +48,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     In one of ``merges_every``, beside ``backups``, snapshots rotate and their merges are disturbed.
     In one of ``undeletes_every``, deleted VMs and volumes are undeleted and purged.
     In one of ``exports_every``, beside ``backups``, VMs are exported, or become images.
+    In one of ``files_every``, beside ``backups``, files of backups are listed and downloaded.
     In one of ``live_changes_every``, running guests grow, and their NICs and limits change.
     In one of ``new_qemu_every``, nodes get a QEMU that migrates over parallel connections.
     In one of ``start_order_every``, VMs have start delays.
@@ -85,6 +86,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     merges_every: int = 0
     undeletes_every: int = 0
     exports_every: int = 0
+    files_every: int = 0
     live_changes_every: int = 0
     start_order_every: int = 0
     new_qemu_every: int = 0
@@ -126,6 +128,7 @@ EVERYTHING = SimulationSettings(
     merges_every=5,
     undeletes_every=2,
     exports_every=13,
+    files_every=17,
     live_changes_every=4,
     markers=True,
     direct_copies=True,

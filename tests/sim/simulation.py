@@ -52,6 +52,7 @@ from tests.sim.trace import Tell, Trace
 from tests.sim.virtual_loop import run_virtual
 from tests.sim.workloads.automation import Automation
 from tests.sim.workloads.backups import Backups
+from tests.sim.workloads.browsing.files import BackupFiles
 from tests.sim.workloads.bulk.batches import Batches
 from tests.sim.workloads.ceph_images import BaseImages
 from tests.sim.workloads.clones import Clones
@@ -168,6 +169,7 @@ class Run:
         self._restores: Restores | None = None
         self._undeletes: Undeletes | None = None
         self._exports: Exports | None = None
+        self._files: BackupFiles | None = None
         self._copies: CopyTrouble | None = None
 
     async def main(self) -> Outcome:
@@ -244,6 +246,9 @@ class Run:
         every = self._settings.exports_every
         if cluster.settings.backups and every > 0 and (self._seed - 9) % every == 0:
             self._exports = Exports(cluster, replay, self._seed, workload.client.outcomes)
+        every = self._settings.files_every
+        if cluster.settings.backups and every > 0 and (self._seed - 14) % every == 0:
+            self._files = BackupFiles(cluster, replay, self._seed, workload.client.outcomes)
         if self._settings.direct_copies:
             self._copies = CopyTrouble(cluster, replay, self._seed, workload.client.outcomes)
         if self._settings.webhooks:
@@ -379,10 +384,8 @@ class Run:
                 tasks.create_task(self._routers.run(self._settings.duration_s, self._faults.note))
             if self._automation is not None:
                 tasks.create_task(self._automation.run(self._settings.duration_s))
-            if self._undeletes is not None:
-                tasks.create_task(self._undeletes.run(self._settings.duration_s))
-            if self._exports is not None:
-                tasks.create_task(self._exports.run(self._settings.duration_s))
+            for part in filter(None, (self._undeletes, self._exports, self._files)):
+                tasks.create_task(part.run(self._settings.duration_s))
             if self._copies is not None:
                 tasks.create_task(self._copies.run(self._settings.duration_s))
             if self._base_images is not None:
@@ -454,10 +457,8 @@ class Run:
                 tasks.create_task(workload.run())
                 tasks.create_task(faults.run(self._settings.faults, duration_s))
                 tasks.create_task(self._change_guests(cluster, workload, duration_s))
-                if self._undeletes is not None:
-                    tasks.create_task(self._undeletes.run(duration_s))
-                if self._exports is not None:
-                    tasks.create_task(self._exports.run(duration_s))
+                for part in filter(None, (self._undeletes, self._exports, self._files)):
+                    tasks.create_task(part.run(duration_s))
                 if has_copies(self._seed, self._settings.copies_every):
                     tasks.create_task(faults.copy_nodes(duration_s))
 
@@ -513,6 +514,7 @@ class Run:
                 *(() if self._overlays is None else self._overlays.witness.complaints()),
                 *(() if self._routers is None else self._routers.witness.complaints()),
                 *(() if self._exports is None else self._exports.complaints()),
+                *(() if self._files is None else self._files.complaints()),
                 *(() if self._copies is None else self._copies.complaints()),
                 *(() if self._tpms is None else self._tpms.witness.complaints()),
             ]
@@ -556,7 +558,7 @@ class Run:
             except Violation as violation:
                 self._stop(violation)
         sources = (self._clones, self._moved, self._merges, self._stopped_moves, self._exports)
-        for source in (*sources, self._copies):
+        for source in (*sources, self._copies, self._files):
             if source is not None and self._violation is None:
                 for fault in source.faults(event):
                     self._observe(fault)

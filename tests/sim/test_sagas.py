@@ -13,6 +13,7 @@ from typing import Any
 import pytest
 
 from controlplane.commands.node.power_trial import WATCHDOG_TEST
+from controlplane.features.backup_files.commands import BROWSE
 from controlplane.features.backups.commands.copies import RECOVER
 from controlplane.features.exports.commands.backups import BACKUP_EXPORT
 from controlplane.features.exports.commands.captures import CAPTURE
@@ -50,10 +51,10 @@ KILLED_AFTER_S = (0.0, 0.02)
 WAYS = list(product(FAILURES, KILLED_AFTER_S))
 # Of imports, the short suite has the steps that act on a guest, failed and cancelled, and the
 # leader's death in the two sagas that have such steps. A self-test contains most other sagas, and
-# is left to the long suite, as are exports, captures, a watchdog's test and the recovery of a
-# backup target, which have stories.
+# is left to the long suite, as are exports, captures, a watchdog's test, the recovery of a
+# backup target and the helper of a backup, which have stories.
 IMPORTS = (COPY, START, BACK)
-LONG = (SELFTEST, EXPORT, BACKUP_EXPORT, CAPTURE, WATCHDOG_TEST, RECOVER)
+LONG = (SELFTEST, EXPORT, BACKUP_EXPORT, CAPTURE, WATCHDOG_TEST, RECOVER, BROWSE)
 SHORT_STEPS = ((START, "stop"), (START, "use"), (BACK, "stop"), (BACK, "start"))
 SHORT_KILLS = ((START, 0.0), (BACK, 0.0))
 
@@ -78,6 +79,11 @@ each_step_with_imports = pytest.mark.parametrize(
     ("kind", "step"), [case(*step, short_import=step in SHORT_STEPS) for step in STEPS]
 )
 each_failure = pytest.mark.parametrize("failure", FAILURES)
+
+
+@pytest.fixture(autouse=True)
+def _impatient_helpers(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("agent.browse.helper.IDLE_LIMIT_S", 20.0)
 
 
 def test_every_saga_has_a_setup() -> None:

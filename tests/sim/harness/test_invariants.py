@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.audit_chain import end_at, linked
-from shared.journals.backups import BackupClaim
+from shared.journals.backups import BackupClaim, BrowseJournal
 from shared.journals.exports import ExportJournal
 from shared.journals.fencing import FenceJournal
 from shared.journals.migration import MigrationStage
@@ -17,12 +17,13 @@ from shared.model import (
     DEFAULT_TENANT,
     AttemptState,
     NodeState,
+    OperationState,
     Power,
     Vm,
 )
 from shared.parts.guest_requests import GuestRequest, RequestKind
 from shared.parts.quota_limits import Quota
-from shared.records.history_entries import AuditRecord, HistoryEntry
+from shared.records.history_entries import AuditRecord, FinishedOperation, HistoryEntry
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import ProviderLogin, Role, Tenant, User
 from shared.records.images import Image, ImageState
@@ -42,6 +43,7 @@ from tests.sim.observers.events import (
     Acknowledged,
     Admitted,
     Arrived,
+    BackupPruned,
     BaseImageDeleted,
     CheckpointChanged,
     Committed,
@@ -52,6 +54,7 @@ from tests.sim.observers.events import (
     Ended,
     Erased,
     HelperOutlives,
+    HelperStayed,
     Left,
     LostWrites,
     Measured,
@@ -76,6 +79,7 @@ from tests.sim.observers.events import (
     WrongClone,
     WrongCopy,
     WrongExport,
+    WrongFile,
 )
 from tests.sim.observers.import_events import BothGuests, NeedlessOrder, UnprovenOff, WrongImport
 from tests.sim.observers.overlay_events import (
@@ -114,6 +118,9 @@ USER = User(
 BACKED_UP = replace(VM, status=replace(VM.status, backup=BackupClaim(operation="op-a")))
 HELD = replace(VM, status=replace(VM.status, backup=BackupClaim(operation="op-a", reverts=True)))
 CAPTURE, READY = ExportJournal(vm="vm-a", disks=("root",), images=("image-a",)), ImageState.READY
+BROWSING = BrowseJournal(target="t", vm="vm-a", backup="b", disks=("root",), node=NODE.id)
+HELPERS = [replace(OPERATION, id=f"op-{n}", by="leader", saga=BROWSING) for n in range(3)]
+DRAINED = replace(OPERATION, kind="node.drain", target=NODE.id, state=OperationState.SUCCEEDED)
 RUNS = Started("a", "boot-1", "vm-a", 1)
 
 
@@ -312,6 +319,17 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
     "capture_is_all_or_nothing": (
         (commit(3, replace(OPERATION, saga=CAPTURE)),),
         commit(4, Image(id="image-a", name="a", created_at=NOW, updated_at=NOW, state=READY)),
+    ),
+    "download_is_the_file": ((), WrongFile("a byte differs")),
+    "browsed_backup_is_kept": ((), BackupPruned("it is gone")),
+    "helper_ends_before_its_record": ((), HelperStayed("it runs")),
+    "helpers_are_counted": (
+        (commit(3, *HELPERS[:2], replace(NODE, helpers=2)),),
+        commit(4, HELPERS[2], replace(NODE, helpers=3)),
+    ),
+    "emptied_node_has_no_helper": (
+        (commit(3, HELPERS[0], replace(NODE, helpers=1)),),
+        Committed(4, "one", history=(FinishedOperation(seq=3, operation=DRAINED),)),
     ),
     "no_process_dies_by_itself": ((), Died("one", "KeyError()")),
     "guest_finds_its_secret": ((), TpmStarted("vm-a", 0, (1,), False, False)),

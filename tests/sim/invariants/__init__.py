@@ -71,6 +71,9 @@ I47 live changes          guest_has_no_more_than_its_record, nic_has_one_guest, 
                           at rest: changes_have_settled
 I48 direct copies         checkpoint_names_no_used_file; at rest: CopyTrouble.complaints
 I49 newer QEMUs           connections_need_two_new_qemus
+I50 files of backups      download_is_the_file, helpers_are_counted, browsed_backup_is_kept,
+                          emptied_node_has_no_helper, helper_ends_before_its_record;
+                          at rest: HelperWitness.complaints
 """
 
 from __future__ import annotations
@@ -78,6 +81,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Iterable, Iterator
 
 from tests.sim.invariants import (
+    backup_files,
     backups,
     ceph_images,
     clones,
@@ -186,6 +190,11 @@ INVARIANTS: tuple[Invariant, ...] = (
     exports.export_is_the_disk,
     exports.export_keeps_checkpoints,
     exports.capture_is_all_or_nothing,
+    backup_files.download_is_the_file,
+    backup_files.helpers_are_counted,
+    backup_files.browsed_backup_is_kept,
+    backup_files.emptied_node_has_no_helper,
+    backup_files.helper_ends_before_its_record,
     reverts.revert_follows_the_end_of_the_guest,
     reverts.no_start_overtakes_a_revert,
     memory.memory_is_resumed_once,

@@ -9,6 +9,7 @@ from controlplane.commands.audit_chain import link_of
 from controlplane.commands.node.drains import DRAIN
 from controlplane.commands.operations import CREATE, DELETE
 from controlplane.commands.vm.migrations import MIGRATE
+from controlplane.features.backup_files.commands import BROWSE
 from controlplane.features.policies.commands.actions import CORDON
 from controlplane.scheduler.request import SchedulerSettings, memory_needed_mib
 from shared.journals.backups import RestoreJournal
@@ -31,6 +32,8 @@ from tests.sim.observers.replay import Replay, attempt_is_open
 
 # Of these every request is an operation of its own.
 OWN_KINDS = frozenset({CREATE, DELETE, MIGRATE, DRAIN, "vm.shutdown", "vm.reboot", "vm.reset"})
+# Either may begin a helper.
+FILE_REQUESTS = ("backup.list_files", "backup.download_files")
 
 
 def within_capacity(before: Replay, event: SimEvent) -> Iterator[str]:
@@ -146,7 +149,9 @@ def changes_are_audited(before: Replay, event: SimEvent) -> Iterator[str]:
     if not isinstance(event, Committed):
         return
     audits = Counter(
-        (e.action, e.object) for e in event.history if isinstance(e, AuditRecord) and not e.refused
+        (BROWSE if e.action in FILE_REQUESTS else e.action, e.object)
+        for e in event.history
+        if isinstance(e, AuditRecord) and not e.refused
     )
     new = _new_operations(before, event)
     asked = Counter(_audited_as(op) for op in new if op.by != "leader")
@@ -168,7 +173,7 @@ def changes_are_audited(before: Replay, event: SimEvent) -> Iterator[str]:
         needs_no_record = action == "cluster.step_down" or (action == "backup.delete" and has_index)
         needs_no_record |= action == "user.log_out_at_provider" and ends_sessions
         needs_no_record |= action == "peer.continue"  # It changes only nodes.
-        needs_no_record |= action == "vm.read_cloud_init"
+        needs_no_record |= action in ("vm.read_cloud_init", BROWSE)
         if subject not in touched and not needs_no_record:
             yield f"{action} of {subject} is audited, and nothing of it has changed"
 

@@ -270,6 +270,24 @@ class CheckpointChanged(Struct, frozen=True):
     complaint: str
 
 
+class WrongFile(Struct, frozen=True):
+    """A complete listing or download differs from its backup."""
+
+    complaint: str
+
+
+class BackupPruned(Struct, frozen=True):
+    """A vault has deleted a backup that has a helper."""
+
+    complaint: str
+
+
+class HelperStayed(Struct, frozen=True):
+    """A helper runs on a connected node, and the records say that it has ended."""
+
+    complaint: str
+
+
 class LostWrites(Struct, frozen=True):
     """A guest whose disk moves, or has moved, lacks what it had."""
 
@@ -378,6 +396,9 @@ SimEvent = (
     | WrongBackup
     | WrongClone
     | WrongExport
+    | WrongFile
+    | BackupPruned
+    | HelperStayed
     | CheckpointChanged
     | BaseImageDeleted
     | LostWrites

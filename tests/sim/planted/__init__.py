@@ -17,6 +17,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL
 from tests.sim.components.power import DeviceFault
 from tests.sim.invariants import (
     Check,
+    backup_files,
     backups,
     clones,
     decisions,
@@ -45,6 +46,7 @@ from tests.sim.invariants.ledger import ledger_is_what_was_committed
 from tests.sim.invariants.memory import memory_is_resumed_once
 from tests.sim.planted import (
     agents,
+    browsing,
     cloning,
     control_plane,
     exporting,
@@ -150,6 +152,7 @@ CEPH = replace(BACKUPS, ceph_every=1, markers=True, operations=4, duration_s=100
 DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 MERGES = replace(BACKUPS, merges_every=1, operations=12, duration_s=150.0)
 EXPORTS = replace(BACKUPS, exports_every=1, operations=8, duration_s=150.0)
+FILES = replace(BACKUPS, files_every=1, operations=4, duration_s=150.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
 ROUTERS = replace(OVERLAYS, routers_every=1)
@@ -483,6 +486,12 @@ PLANTED: tuple[PlantedBug, ...] = (
     ),
     PlantedBug(
         exporting.export_deletes_checkpoints, exports.export_keeps_checkpoints, among=EXPORTS
+    ),
+    PlantedBug(
+        browsing.cut_answer_is_complete, backup_files.download_is_the_file, first=5, among=FILES
+    ),
+    PlantedBug(
+        browsing.evicted_helper_still_counts, backup_files.helpers_are_counted, first=6, among=FILES
     ),
     PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, first=1, among=MIDNIGHTS),
     PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from tests.sim.workloads.automation import Automation
 from tests.sim.workloads.backups import Backups
+from tests.sim.workloads.browsing.files import BackupFiles
 from tests.sim.workloads.exports import Exports
 from tests.sim.workloads.imports import Imports
 from tests.sim.workloads.ledger import DiskTrouble
@@ -16,6 +17,7 @@ from tests.sim.workloads.undeletes import Undeletes
 
 WORKLOADS: dict[str, type] = {
     "alerts": Automation,
+    "backup_files": BackupFiles,
     "backups": Backups,  # Their copies in buckets have seeds of their own: tests/sim/bucket.
     "clouds": Automation,
     "costs": Automation,

@@ -1,0 +1,1 @@
+"""Stories of the helpers that read files from backups."""

@@ -1,0 +1,1 @@
+"""Workloads that read the files of backups."""
