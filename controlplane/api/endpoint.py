@@ -86,7 +86,7 @@ T = TypeVar("T")
 ABORT = "novacron.abort"
 # Backups and scrapes that a replica sends at a time: for two monitoring systems and an operator.
 STREAMS_MAX = 4
-# Files from backups only pass through, and must not keep monitoring out.
+# Files from backups only pass through, and many users download them.
 ATTACHMENTS_MAX = 32
 REPLAYED = (b"idempotency-replayed", b"true")
 
@@ -187,7 +187,7 @@ class Endpoint:
         self._limiter = pacer
         self._metrics = metrics
         self._streams = streams
-        self._streaming = {False: 0, True: 0}  # by whether they are attachments
+        self._streaming = 0
         self._methods = {
             route.method: _Prepared(
                 route, _reader(route.query), _reader(route.body, route.immutable)
@@ -296,13 +296,12 @@ class Endpoint:
     async def _stream(self, request: _Request, receive: Receive, send: Send) -> None:
         """Send a streamed answer; few at a time, since each reads all records."""
         scope, route = request.scope, request.route
-        is_attachment = route.downloads and not route.ranges
-        limit = ATTACHMENTS_MAX if is_attachment else STREAMS_MAX
-        if self._streaming[is_attachment] >= limit:
+        limit = ATTACHMENTS_MAX if route.downloads and not route.ranges else STREAMS_MAX
+        if self._streaming >= limit:
             raise Overloaded(
                 f"this replica is already streaming {limit} responses: try again later"
             )
-        self._streaming[is_attachment] += 1
+        self._streaming += 1
         try:
             body = request.prepared.body.body(b"")
             pieces: Any = await route.handler(self._call(self._context, request, body))
@@ -325,7 +324,7 @@ class Endpoint:
             scope[ABORT]()
             await until_gone(receive)
         finally:
-            self._streaming[is_attachment] -= 1
+            self._streaming -= 1
 
     async def _read(self, request: _Request) -> Response:
         body = request.prepared.body.body(b"")

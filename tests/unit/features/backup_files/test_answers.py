@@ -9,6 +9,7 @@ import os
 import stat
 import subprocess
 import tarfile
+from collections import Counter
 from pathlib import Path
 from typing import Any
 from unittest.mock import AsyncMock
@@ -18,6 +19,8 @@ import pytest
 from msgspec.structs import replace
 
 from agent.browse.guest.files import Files, FileSystem
+from controlplane.api.endpoint import ATTACHMENTS_MAX
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.backup_files.answers import FILE_SYSTEMS_MAX, Entry
 from controlplane.features.backup_files.commands import SERVE, RequestFiles
 from controlplane.features.backup_files.contents import Archive
@@ -191,6 +194,26 @@ async def test_request_that_the_agent_refuses_is_to_be_repeated(event: str, afte
     problem = (await cell.read(GET)).json()
     assert (problem["code"], round(loop.time() - began_s)) == ("helper_starting", after_s)
     assert "n1" not in problem["detail"]
+
+
+@pytest.mark.virtual_clock
+async def test_replica_sends_a_limited_number_of_downloads() -> None:
+    async def connect(*_: object) -> None:
+        await asyncio.sleep(60)
+
+    cell = await HelperCell().serving()
+    cell.context.ports[AgentStreams] = AsyncMock(connect=connect)
+    answers = await asyncio.gather(*(cell.read(GET) for _ in range(ATTACHMENTS_MAX + 1)))
+    codes = Counter(answer.json()["code"] for answer in [*answers, await cell.read(GET)])
+    assert codes == {"helper_starting": ATTACHMENTS_MAX + 1, "overloaded": 1}
+
+
+async def test_no_helper_is_recorded_while_an_older_release_would_drop_it() -> None:
+    cell = await HelperCell().serving()
+    cell.state.put(
+        replace(cell.state.cluster(), schema_level=REVIEW_LEVEL - 1), cell.state.revision
+    )
+    assert (await cell.read(LIST)).json()["code"] == "upgrade_unfinished"
 
 
 async def test_backup_that_is_marked_bad_is_refused_also_by_its_running_helper() -> None:
