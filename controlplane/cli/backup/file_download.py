@@ -15,12 +15,9 @@ from controlplane.cli.core.client import path_of
 from controlplane.cli.core.complete_file import check_free, complete_file
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.invocation import Invocation
-from controlplane.cli.core.output import size
-from controlplane.cli.core.progress_line import ProgressLine
 from controlplane.cli.core.terminal import Terminal
 from sdk.backup_files import read_file
 from sdk.views.backup_files import BackupFilesView
-from sdk.views.operation import Progress
 from shared.backup_files.names import escaped, unescaped
 
 _HOLE = bytes(64 * 1024)
@@ -42,14 +39,12 @@ def download(
         if to == "-":
             _print(terminal, pieces)
             return
-        total = page.entry.size_bytes if page.entry and page.entry.type == "file" else None
         if is_directory:
-            file /= _local_name(path) + (".tar" if total is None else "")
+            file /= _local_name(path) + ("" if page.entry and page.entry.type == "file" else ".tar")
             _check_place(file, force=force)
         with complete_file(file, force=force) as opened:
-            written = _write(terminal, opened, pieces, total)
+            _write_with_holes(opened, pieces)
     terminal.print(escaped(os.fsencode(file)))
-    terminal.tell(f"{size(written)} downloaded")
 
 
 def _local_name(path: str) -> str:
@@ -66,22 +61,14 @@ def _check_place(file: Path, *, force: bool) -> None:
     check_free(file, force=force)
 
 
-def _write(terminal: Terminal, opened: BinaryIO, pieces: Iterator[bytes], total: int | None) -> int:
-    """Write with holes in place of zeros, and return the size."""
-    with closing(ProgressLine(terminal)) as line:
-        for piece in pieces:
-            for start in range(0, len(piece), len(_HOLE)):
-                if piece.startswith(_HOLE, start):
-                    opened.seek(len(_HOLE), os.SEEK_CUR)
-                else:
-                    opened.write(memoryview(piece)[start : start + len(_HOLE)])
-            if terminal.stderr_is_tty:
-                done = opened.tell()
-                progress = Progress(
-                    100 * done / (total or done), bytes_done=done, bytes_total=total
-                )
-                line.show(*(("downloading", progress) if total else (f"{size(done)} downloaded",)))
-    return opened.truncate()
+def _write_with_holes(opened: BinaryIO, pieces: Iterator[bytes]) -> None:
+    for piece in pieces:
+        for start in range(0, len(piece), len(_HOLE)):
+            if piece.startswith(_HOLE, start):
+                opened.seek(len(_HOLE), os.SEEK_CUR)
+            else:
+                opened.write(memoryview(piece)[start : start + len(_HOLE)])
+    opened.truncate()
 
 
 def _print(terminal: Terminal, pieces: Iterator[bytes]) -> None:

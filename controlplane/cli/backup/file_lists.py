@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 import stat
 from collections.abc import Iterator
-from datetime import datetime, timedelta
+from datetime import datetime
 from itertools import islice, takewhile
 from typing import Any
 
@@ -16,6 +16,7 @@ from controlplane.cli.core import output as out
 from controlplane.cli.core.client import BASE, Response, decode, path_of
 from controlplane.cli.core.errors import CliError, Exit
 from controlplane.cli.core.invocation import Invocation
+from controlplane.cli.core.listing import query_of
 from controlplane.cli.core.output import NOTHING, Format, Output, Table, printable
 from sdk.replicas import DISKS_IDLE_TIMEOUT_S
 from sdk.views.backup import BackupView
@@ -43,7 +44,7 @@ def fetch_page(
     invocation: Invocation, backup: str, path: str, limit: int, cursor: str = ""
 ) -> Response:
     """A file system's first request also waits for the replay of its journal."""
-    query = (("path", api_path(path)), ("limit", limit), *([("cursor", cursor)] if cursor else []))
+    query = (*query_of(path=api_path(path), cursor=cursor or None), ("limit", limit))
     return invocation.client.get(path_of("backups", backup, "files"), query, DISKS_IDLE_TIMEOUT_S)
 
 
@@ -71,9 +72,6 @@ def list_files(
             break
     if output.form is Format.JSON:
         output.json(msgspec.json.encode(document | {"items": items}))
-        return
-    if cursor:
-        invocation.terminal.tell(f"the directory has more than these {count} entries")
     tell_notes(invocation, page)
 
 
@@ -85,11 +83,9 @@ def _print_page(
         output.names([printable(it.path) for it in (entries if page.entry else page.file_systems)])
     elif page.entry is None:
         rows = tuple(
-            (
-                *(it.path, it.type or NOTHING, it.label or NOTHING, out.size(it.size_bytes)),
-                f"no: {it.reason}" if it.reason else "yes",
-            )
+            (it.path, it.type or NOTHING, it.label or NOTHING, out.size(it.size_bytes), readable)
             for it in page.file_systems
+            for readable in [f"no: {it.reason}" if it.reason else "yes"]
         )
         output.table(Table(("PATH", "TYPE", "LABEL", "SIZE", "READABLE"), rows))
     else:
@@ -164,6 +160,5 @@ def _backups_of(
     if since is None:
         return islice(backups, NEWEST_BACKUPS)
     now = invocation.terminal.now()
-    age = now - datetime.fromisoformat(since["since"]) if "since" in since else timedelta()
-    age_s = since.get("last_s", age.total_seconds())
+    age_s = since.get("last_s") or (now - datetime.fromisoformat(since["since"])).total_seconds()
     return takewhile(lambda it: (now - (it.at or now)).total_seconds() <= age_s, backups)

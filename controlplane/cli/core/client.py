@@ -13,6 +13,7 @@ import msgspec
 
 from controlplane.cli.core.context import ClientContext, parse_endpoint
 from controlplane.cli.core.errors import CliError, NotLoggedIn, Untrusted, from_sdk
+from controlplane.cli.core.output import printable
 from controlplane.cli.core.terminal import Terminal
 from controlplane.cli.core.views import Listing
 from sdk import replicas, transport
@@ -76,7 +77,7 @@ class Client:
                 traceparent=traceparent,
                 connect_timeout_s=connect_timeout_s or CONNECT_TIMEOUT_S,
                 response_timeout_s=ANSWER_TIMEOUT_S,
-                notify=terminal.tell,
+                notify=lambda text: terminal.tell(printable(text)),
                 clock=terminal,
                 rng=rng,
             )

@@ -59,14 +59,16 @@ def test_file_systems_are_listed_once_the_helper_has_started(cli: Cli, api: Fake
         {"path": "/root/1", "type": "ntfs", "label": ESCAPE, "size_bytes": 2048},
         {"path": "/root/2", "reason": "it is encrypted"},
     ]
-    api.on("GET", FILES, *[STARTING] * 8, {"file_systems": found, "notes": [f"old{ESCAPE}"]})
+    away = problem(503, "unavailable", ESCAPE)
+    api.on("GET", FILES, away, *[STARTING] * 8, {"file_systems": found, "notes": [f"old{ESCAPE}"]})
 
     assert cli.run("backup", "files", "b1") == 0
     assert cli.stdout.splitlines()[1:] == [
         "/root/1   ntfs   �[2J    2 KiB   yes",
         "/root/2   -      -       0 B     no: it is encrypted",
     ]
-    assert cli.stderr == "waiting for the backup's helper to start\nnote: old�[2J\n"
+    said = ["�[2J; retrying", "waiting for the backup's helper to start", "note: old�[2J"]
+    assert cli.stderr.splitlines() == said
 
 
 def test_the_wait_for_a_helper_ends(
@@ -229,7 +231,7 @@ def test_zeros_become_holes(cli: Cli, api: FakeApi, here: Path) -> None:
     data = b"a" + bytes(2**21) + b"b" + bytes(2**21 - 2)
     offer(api, data, len(data))
 
-    assert cli.run("backup", "get", "b1", "/root/2/f", terminal=FakeTerminal(tty=True)) == 0
+    assert cli.run("backup", "get", "b1", "/root/2/f") == 0
     assert written(here) == {"f": data}
     assert (here / "f").stat().st_blocks * 512 < 2**19
 
