@@ -14,7 +14,7 @@ from standalone.programs import Notify, as_user
 # Also the agent of a user other than root reads this directory.
 ARTEFACT_DIR = SYSTEM.data_dir / "artefacts"
 # For a download of 40 MB, and twenty seconds of work.
-BUILD_LIMIT_S = 120
+BUILD_LIMIT_S = 300
 _TIMED_OUT = 124
 
 
