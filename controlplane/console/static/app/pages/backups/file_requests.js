@@ -48,5 +48,5 @@ export function useWork() {
     const retry = () => run(title, work);
     setStatus(problem ? h(ProblemBand, { title, problem, retry, isVerbatim: true }) : null);
   };
-  return { run, stop, status };
+  return { run, stop, status, clear: () => setStatus(null) };
 }

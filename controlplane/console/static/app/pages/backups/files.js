@@ -24,17 +24,18 @@ const TYPES = { file: "file", directory: "directory", symlink: "link", other: "s
 export function FilesDialog({ first, close }) {
   const [{ backup, path, visit }, setPlace] = useState({ backup: first, path: "/", visit: 0 });
   const [typed, setTyped] = useState(path);
-  const { run, status } = useWork();
+  const { run, status, clear } = useWork();
   const crumbs = useRef(/** @type {HTMLElement | null} */ (null));
   /** @type {Go} */
   const go = (to, other = backup) => {
     setPlace({ backup: other, path: to, visit: visit + 1 });
     setTyped(to);
+    clear();
     crumbs.current?.focus();
   };
   // The listing starts the helper again if it has ended. At a hub, the link's id selects the cell.
   const save = (/** @type {string} */ path) =>
-    run(`Cannot download ${path}`, async (signal) => {
+    run("Cannot download", async (signal) => {
       await listFiles(backup, { path, limit: 1 }, signal);
       const query = { path, tenant: ownerOf(backup) };
       const href = address(`/backups/${segment(backup.id)}/files/content`, query);
@@ -93,7 +94,7 @@ function Place(at) {
     found?.notes.map((note) => h(Band, { look: "warn" }, sentence(note))),
     table("File systems", ["Path", "Type", "Label", "Size"], systems),
     entry && !isDirectory && facts(entry),
-    saves && h("p", null, h(Button, { icon: "down", onClick: () => save(path) }, saves)),
+    saves && h("p", null, h(Button, { onClick: () => save(path) }, saves)),
     table("Files", ["Name", "Size", "Modified", "Mode", ""], files),
     isDirectory && !files.length && h(Empty, null, "This directory is empty."),
     found && !entry && !systems.length && h(Empty, null, "No file system was found."),
