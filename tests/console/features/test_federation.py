@@ -4,22 +4,19 @@ from __future__ import annotations
 
 import json
 import re
-import ssl
-from urllib.parse import urlsplit
 
 import pytest
 from playwright.sync_api import expect
 
 from tests.console.accessibility import barriers
-from tests.console.browser import HEADLESS_SHELL, Faults, chromium
+from tests.console.browser import HEADLESS_SHELL, chromium
 from tests.console.forms import press, row, submit
-from tests.console.served_world import pin
 from tests.lab.link import wait_until
+from tests.worlds.console.cells import key_pin, open_console
 from tests.worlds.integration.declared import Team, simulated_cluster
 
 PASSWORD = "a long password 1"
 LIBRARY = "template: [{name: tiny, spec: {vcpus: 1, memory_mib: 64, boot: {kernel: tiny-kernel}}}]"
-WAIT_MS = 30_000
 
 
 @pytest.fixture
@@ -31,28 +28,6 @@ def sites(tmp_path):
             admin.apply()
             admin.run("vm", "create", f"{admin.directory.parent.name}-1", "--template", "tiny")
         yield admins
-
-
-def key_pin(admin):
-    url = urlsplit(admin.environ["NOVACRON_ENDPOINT"])
-    return pin(ssl.get_server_certificate((url.hostname, url.port)).encode())
-
-
-def open_console(browser, admin, path, proof):
-    page = browser.new_context().new_page()
-    page.set_default_timeout(WAIT_MS)
-    url = admin.environ["NOVACRON_ENDPOINT"]
-    page.goto(f"{url}/healthz")
-    session = page.context.request.post(
-        f"{url}/api/v1/sessions",
-        data=proof | {"browser": True},
-        headers={"Origin": url, "X-Novacron-Console": "1"},
-        ignore_https_errors=True,
-    )
-    assert session.ok, session.text()
-    faults = Faults(page)
-    page.goto(url + path)
-    return page, faults
 
 
 def test_cells_are_joined_listed_and_used(sites):
