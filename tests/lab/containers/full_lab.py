@@ -61,10 +61,20 @@ class FullLab:
                 node.prepare(roots[node.name], self.nodes)
                 node.boot(self.link)
             for node in self.nodes:
-                node.wait_running(self.link)
+                self._await_first_boot(node)
         except BaseException:
             self.down()
             raise
+
+    def _await_first_boot(self, node: FullNode) -> None:
+        """Boot once more if systemd-nspawn has ended; the node has nothing of NovaCron yet."""
+        try:
+            node.wait_running(self.link)
+        except LabError as error:
+            if not node.complete_reboot(self.link):
+                raise
+            print(f"{node.name} boots again: {error}")
+            node.wait_running(self.link)
 
     def down(self) -> None:
         """End and remove everything; does nothing the second time."""
