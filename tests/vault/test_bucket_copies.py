@@ -394,7 +394,7 @@ def test_a_segment_that_the_target_has_lost_stays_in_the_bucket(site: Site) -> N
     site.until(lambda _: str(lost.relative_to(site.path)) not in site.server.bucket.content())
 
 
-def repair_a_lost_segment(site: Site, repository: Path) -> None:
+def repair_a_lost_segment(site: Site, repository: Path, *options: str) -> None:
     max(repository.glob("data/*/*"), key=lambda it: it.stat().st_size).unlink()
     agreed = ("CHECK_I_KNOW_WHAT_I_AM_DOING", "RELOCATED_REPO_ACCESS_IS_OK")
     environment = {f"BORG_{name}": "YES" for name in agreed} | {
@@ -402,8 +402,16 @@ def repair_a_lost_segment(site: Site, repository: Path) -> None:
         "BORG_BASE_DIR": str(site.path.with_suffix(".borg")),
     }
     subprocess.run(
-        ("borg", "check", "--repair", repository), env=os.environ | environment, check=True
+        ("borg", "check", "--repair", *options, repository),
+        env=os.environ | environment,
+        check=True,
     )
+
+
+def repair_only_the_index(site: Site, repository: Path) -> None:
+    """No archive changes, and the index no longer names the lost segment."""
+    repair_a_lost_segment(site, repository, "--repository-only")
+    site.back_up("backup-3")
 
 
 def roll_back(site: Site, repository: Path) -> None:
@@ -412,7 +420,14 @@ def roll_back(site: Site, repository: Path) -> None:
 
 
 @pytest.mark.parametrize(
-    "harm", [repair_a_lost_segment, pytest.param(roll_back, marks=pytest.mark.long)]
+    "harm",
+    [
+        repair_only_the_index,
+        *(
+            pytest.param(harm, marks=pytest.mark.long)
+            for harm in (repair_a_lost_segment, roll_back)
+        ),
+    ],
 )
 def test_the_bucket_keeps_what_the_target_lost_before_any_round_saw_it(site: Site, harm) -> None:
     site.back_up("backup-1", mib=1)

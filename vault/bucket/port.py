@@ -115,7 +115,7 @@ class Source(Protocol):
         ...
 
     def was_deleted(self, repository_id: str) -> bool:
-        """Return whether this vault has deleted a repository, or with ``ID.NAME`` a backup."""
+        """Return whether this vault has deleted a repository, or its backup or file ``ID.NAME``."""
         ...
 
     def deletions(self) -> set[str]:

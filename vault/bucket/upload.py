@@ -225,7 +225,9 @@ class Round:
             # No deletion is under way now, so a mark is that of one that was interrupted.
             self._source.forget_deletion(found.id)
             if known is not None and (
-                reason := _difference(known, state) or self._lost(found.id, known, state.backups)
+                reason := _difference(known, state)
+                or self._lost(found.id, known, state.backups)
+                or self._lost_segment(found.id, known, state)
             ):
                 known["differs"] = reason
                 return
@@ -267,6 +269,13 @@ class Round:
             if backup in present:
                 return f"{backup} was rewritten, as by `borg check --repair`, and may lack data"
             return f"it lacks {backup}, which this vault has not deleted"
+        return ""
+
+    def _lost_segment(self, repository_id: str, known: Repository, state: Committed) -> str:
+        """After a repair of borg's index, only the lack of a mark shows that a segment is lost."""
+        for name in sorted(_segments(known) - set(state.files)):
+            if not self._source.was_deleted(f"{repository_id}.{name}"):
+                return f"it lacks the file {name}, which this vault has not compacted"
         return ""
 
     def _link(self, repository: str, state: Committed, name: str, staged: Path) -> None:
@@ -419,8 +428,12 @@ def _difference(known: Repository, state: Committed) -> str:
 
 
 def _mark_names(repositories: dict[str, Repository]) -> set[str]:
-    backups = (f"{key}.{name}" for key, it in repositories.items() for name in it["backups"])
-    return {*repositories, *backups}
+    parts = ((key, (*it["backups"], *_segments(it))) for key, it in repositories.items())
+    return {*repositories, *(f"{key}.{name}" for key, names in parts for name in names)}
+
+
+def _segments(repository: Repository) -> set[str]:
+    return {name for name in repository["files"] if name.startswith("data/")}
 
 
 def _damage(keys: Collection[str]) -> str:

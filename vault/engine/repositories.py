@@ -207,6 +207,8 @@ def _compact(place: Place, name: str) -> None:
             manifest = opened.repository.get(Manifest.MANIFEST_ID)
             # Putting anything begins the transaction that a commit needs.
             begin = functools.partial(opened.repository.put, Manifest.MANIFEST_ID, manifest)
+            if not place.is_remote:
+                _mark_deleted_segments(url, opened.repository)
             free_space.compact(opened.repository, begin)
         else:
             known = (cache_dir(opened.repository), SecurityManager(opened.repository).dir)
@@ -348,6 +350,18 @@ def _mark_deletion(url: str, name: str) -> None:
         mark = deletion_mark(target, name)
         mark.parent.mkdir(parents=True, exist_ok=True)
         write_durably(mark, b"")
+
+
+def _mark_deleted_segments(url: str, repository: Any) -> None:
+    """Mark each segment before it is deleted, so that a copy can tell it from a lost one."""
+    delete = repository.io.delete_segment
+
+    def mark_and_delete(segment: int) -> None:
+        file = Path(repository.io.segment_filename(segment)).relative_to(repository.path)
+        _mark_deletion(url, f"{repository.id.hex()}.{file}")
+        delete(segment)
+
+    repository.io.delete_segment = mark_and_delete
 
 
 def _open_cache(repository: Any, key: Any, manifest: Any) -> Any:

@@ -140,6 +140,7 @@ class Target:
             return
         self._commit(vm, {}, list(kept))
         for segment in [it for it in (path / "data/0").iterdir() if int(it.name) <= last]:
+            self.marks.add(f"{self.id_of(vm)}.data/0/{segment.name}")
             segment.unlink()
 
     def repair(self, vm: str, backup: str) -> None:

@@ -44,6 +44,10 @@ def repair(target: Target) -> None:
     target.repair("vm-b", "b1")
 
 
+def lose(target: Target) -> None:
+    (target.path / "vm-b/data/0/0").unlink()
+
+
 def churn(target: Target) -> None:
     """A backup comes and goes between two rounds."""
     back_up(target)
@@ -87,6 +91,7 @@ def test_an_unchanged_target_writes_nothing_and_lists_no_data(target: Target) ->
         ([mark, Target.copy, vanish], False, {"b1"}, "vanished"),
         ([repair], False, {"b1"}, "b1 was rewritten"),
         ([repair, Target.copy, back_up], False, {"b1"}, "b1 was rewritten"),
+        ([lose, back_up], False, {"b1"}, "lacks the file data/0/0"),
         ([churn], False, {"b1"}, ""),
         ([corrupt, back_up], False, {"b1"}, "data/0/0 has changed"),
         ([corrupt, back_up, Target.copy, vanish], False, {"b1"}, "vanished"),
