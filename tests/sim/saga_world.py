@@ -437,6 +437,12 @@ async def _verify(world: SagaWorld, target: str) -> None:
     await verify_backup(world.cluster.context(), ADMIN, target, VerifyOrder(boot=True))
 
 
+async def _reported_backup(world: SagaWorld) -> str:
+    backup = await _backed_up_and_running(world)
+    await asyncio.sleep(FIRST_REPORT_S)
+    return backup
+
+
 async def _browse(world: SagaWorld, target: str) -> None:
     with suppress(NovacronError):
         await list_files(world.cluster.context(), ADMIN, target, FileListQuery())
@@ -501,7 +507,7 @@ SETUPS: dict[str, Setup] = {
     RESTORE_VOLUME: Setup(_backed_up_and_running, _restore_volume, back=("web",)),
     STANDBY_START: Setup(_lost_with_a_standby, _start_from_standby, back=("web",)),
     VERIFY: Setup(_backed_up_and_running, _verify, back=("web",)),
-    BROWSE: Setup(_backed_up_and_running, _browse, back=("web",)),
+    BROWSE: Setup(_reported_backup, _browse, back=("web",)),
     RECOVER: Setup(_copied_to_a_bucket, _recover, back=("web",)),
     SELFTEST: Setup(_written_vm, _selftest, back=("web",)),
     EXPORT: Setup(_written_vm, saga_exports.export, back=("web",)),
