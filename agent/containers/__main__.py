@@ -61,6 +61,7 @@ def build(directory: Path) -> bool:
         # Not compressed, which would save 4 MiB once, and cost time at every boot.
         initrd = cpio(own | busybox(root) | modules(root, _MODULES))
         directory.mkdir(parents=True, exist_ok=True)
+        paths[3].unlink(missing_ok=True)
         if not paths[0].exists() or paths[0].read_bytes() != kernel:
             paths[2].unlink(missing_ok=True)  # Its modules are those of the other kernel.
         replace(paths[0], kernel, 0o644)

@@ -7,6 +7,7 @@ import json
 import marshal
 import re
 import sys
+from collections.abc import Sequence
 from pathlib import Path
 
 from agent.containers.initrds import FILE, PROGRAM, Files, busybox, libraries, modules, run, unpack
@@ -30,13 +31,15 @@ _PACKAGED_PROGRAMS = ("lvm", "dmsetup", "ntfs-3g")
 _LIBRARY_DIR = "lib/x86_64-linux-gnu"
 _PYTHON_OPTIONS = ("-S", "-X", "utf8")
 _MAIN = "from agent.browse.guest.main import main"
-# When it exits, the kernel panics and reboots, which ends the domain.
+# When it exits, the kernel panics and reboots, which ends the domain. At fixed addresses, an
+# emulator translates blkid and lvm only once; the guest is untrusted either way.
 _INIT = f"""\
 #!/bin/busybox sh
 mount -t devtmpfs dev /dev
 mount -t proc proc /proc
 mount -t sysfs sys /sys
 mkdir -p /run/lock
+echo 0 >/proc/sys/kernel/randomize_va_space
 export PATH=/bin PYTHONHOME=/python PYTHONPATH=/python DM_DISABLE_UDEV=1 LC_ALL=C
 exec /bin/python {" ".join(_PYTHON_OPTIONS)} -c '{_MAIN}; main()' </dev/null >/dev/console 2>&1
 """
@@ -93,16 +96,21 @@ def own_files() -> Files:
 
 def packaged_files(root: Path) -> Files:
     """Return what comes from packages. Those of the kernel and busybox are in ``root``."""
-    plan = run("apt-get", "--simulate", "install", "--no-install-recommends", *PACKAGES)
-    unpack((*PACKAGES, *re.findall(r"^Inst (lib\S+)", plan, re.MULTILINE)), root)
-    programs = [next(root.glob(f"**/*bin/{name}")) for name in _PACKAGED_PROGRAMS]
-    search = f"{root / _LIBRARY_DIR}:{root / 'usr' / _LIBRARY_DIR}"
     files = {name: it for name, it in busybox(root).items() if name != "bin/blkid"}
-    files |= _library_files(libraries(*map(str, programs), LD_LIBRARY_PATH=search))
-    files |= {f"bin/{path.name}": (PROGRAM, path.read_bytes()) for path in programs}
+    files |= packaged_programs(root, PACKAGES, _PACKAGED_PROGRAMS)
     for group, names in MODULES.items():
         files |= modules(root, names, f"{group}.order")
     return files
+
+
+def packaged_programs(root: Path, packages: Sequence[str], names: Sequence[str]) -> Files:
+    """Unpack packages, and the libraries that the node lacks. Return programs with theirs."""
+    plan = run("apt-get", "--simulate", "install", "--no-install-recommends", *packages)
+    unpack((*packages, *re.findall(r"^Inst (lib\S+)", plan, re.MULTILINE)), root)
+    programs = [next(root.glob(f"**/*bin/{name}")) for name in names]
+    search = f"{root / _LIBRARY_DIR}:{root / 'usr' / _LIBRARY_DIR}"
+    files = _library_files(libraries(*map(str, programs), LD_LIBRARY_PATH=search))
+    return files | {f"bin/{path.name}": (PROGRAM, path.read_bytes()) for path in programs}
 
 
 def _library_files(paths: list[str]) -> Files:

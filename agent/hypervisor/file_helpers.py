@@ -1,6 +1,6 @@
 """Defines the port that runs helper guests, which read the files on a backup's disks.
 
-Both drivers pass ``tests/contract/disks/test_file_helpers.py``.
+Both drivers pass ``tests/contract/files/test_file_helpers.py``.
 """
 
 from __future__ import annotations

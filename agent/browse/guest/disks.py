@@ -11,7 +11,7 @@ import re
 import threading
 from pathlib import Path
 
-from agent.browse.guest.files import Failure, FileSystem
+from agent.browse.guest.files import MOUNT_PREFIX, Failure, FileSystem
 from agent.browse.guest.system import KernelLog, load_modules, run
 from shared.backup_files import frames
 
@@ -22,6 +22,7 @@ OVERLAY_SIZE, OVERLAY_MEMORY = "1G", "192M"
 READ_AHEAD_KIB = 2048
 LVM = "LVM2_member"
 _LOOP_SET_FD, _LOOP_CTL_GET_FREE = 0x4C00, 0x4C82
+_BTRFS_DEVID_OFFSET = 0x100C9
 
 # By blkid's type: the type for mount, and its options. A superblock may ask for a panic on errors.
 _EXT4 = "ext4", "errors=remount-ro"
@@ -31,7 +32,7 @@ _MOUNTS = {
     "ext4": _EXT4,
     "xfs": ("xfs", "nouuid"),
     # The top level has all subvolumes.
-    "btrfs": ("btrfs", "subvolid=5"),
+    "btrfs": ("btrfs", "subvolid=5,degraded"),
     "vfat": ("vfat", "utf8,tz=UTC"),
     "exfat": ("exfat", "iocharset=utf8"),
     "ntfs": ("ntfs", "norecover"),
@@ -55,6 +56,8 @@ class Disks:
         # Only Btrfs may have several devices, which have the same UUID.
         self._devices: dict[FileSystem, list[str]] = {}
         self._btrfs: dict[str, FileSystem] = {}
+        # A VM may have a disk and its copy, whose devices LVM and Btrfs would confuse.
+        self._identities: set[tuple[str, bytes]] = set()
         self._mounted: dict[FileSystem, bytes] = {}
         for disk, name, size in _map_partitions():
             self._add(FileSystem(disk, name, size), f"/dev/mapper/part{disk}p{name}")
@@ -74,19 +77,22 @@ class Disks:
 
     def _mount(self, found: FileSystem) -> bytes:
         (kind, options), (device, *others) = _MOUNTS[found.kind], self._devices[found]
-        point = Path(f"/mnt/{self.file_systems.index(found)}")
+        point = Path(f"{MOUNT_PREFIX}{kind}{self.file_systems.index(found)}")
         point.mkdir(parents=True, exist_ok=True)
         load_modules(kind)
         options = ",".join(("ro", options, *(f"device={other}" for other in others)))
         program = ("ntfs-3g",) if kind == "ntfs" else ("mount", "-t", kind)
         self._log.read()
-        self._log.last = ""
+        self._log.last = []
         status, output = run(*program, "-o", options, device, str(point))
         if status:
             self._log.read()
-            why = self._log.last or output.partition("\n")[0]
+            why = " ".join(self._log.last) or output.partition("\n")[0]
             found.reason = f"it cannot be mounted: {why}"
             raise Failure(frames.UNREADABLE, found.reason)
+        # A damaged directory may show only in the log, so no message may be suppressed.
+        for limit in Path("/sys/fs/ext4").glob("*/err_ratelimit_interval_ms"):
+            limit.write_text("0")
         return bytes(point)
 
     def _add(self, found: FileSystem, device: str) -> None:
@@ -96,42 +102,73 @@ class Disks:
         found.label = re.sub(r"\\x([0-9a-f]{2})", lambda it: chr(int(it[1], 16)), label)
         if found.kind not in _MOUNTS:
             found.reason = _REASONS.get(found.kind, "this type of file system is not supported")
-        if found.kind == "btrfs":
-            first = self._btrfs.setdefault(facts.get("ID_FS_UUID", ""), found)
-            if first is not found:
-                self._devices[first].append(device)
-                found.reason = "it is a further device of a Btrfs file system"
+        uuid = facts.get("ID_FS_UUID", "")
+        identity = uuid, _btrfs_number(device) if found.kind == "btrfs" else b""
+        is_copy = identity in self._identities
+        self._identities.add(identity)
+        if found.kind == LVM and is_copy:
+            run("lvm", "vgimportclone", device)
+        elif found.kind == "btrfs" and is_copy:
+            found.reason = "it is a copy of another Btrfs device in this backup"
+        elif found.kind == "btrfs" and (first := self._btrfs.setdefault(uuid, found)) is not found:
+            self._devices[first].append(device)
+            found.reason = "it is a further device of a Btrfs file system"
         self._devices[found] = [device]
         self.file_systems.append(found)
 
     def _add_logical_volumes(self, members: dict[str, FileSystem]) -> None:
         """List each logical volume at the first disk of its group, in place of the members."""
+        groups = _adopt_groups(list(members))
         volumes = _report("lvs", "vg_uuid,lv_dm_path,lv_size,lv_role,lv_layout")
         if any(layout not in ("linear", "striped") for *_, layout in volumes):
             load_modules("lvm")
         output = run("lvm", "vgchange", "-qq", "-ay", "--sysinit", "--ignoreactivationskip")[1]
-        why = "LVM cannot activate it" + (f": {output.splitlines()[0]}" if output else "")
-        groups = dict(_report("pvs", "pv_name,vg_uuid"))
+        errors = [line.strip() for line in output.splitlines() if "WARNING" not in line]
+        why = f"LVM cannot activate it: {' '.join(errors[:3])}".rstrip(": ")
         disks: dict[str, int] = {}
         for device, member in members.items():
             if any(group == groups.get(device) for group, *_ in volumes):
                 disks.setdefault(groups[device], member.disk)
                 self.file_systems.remove(member)
             member.reason = "it has no logical volumes" if device in groups else why
+        paths = [path for _, path, *_ in volumes]
         for group, path, size, role, _ in volumes:
             if role.startswith("public") and group in disks:
                 found = FileSystem(disks[group], path.rpartition("/")[2], int(size))
-                if Path(path).exists():
+                if paths.count(path) == 1 and Path(path).exists():
                     self._add(found, path)
                 else:
                     found.reason = why
                     self.file_systems.append(found)
 
 
+def _adopt_groups(devices: list[str]) -> dict[str, str]:
+    """Make volume groups usable that have a system ID, or another's name. Return each device's."""
+    rows = _report("pvs", "pv_name,vg_uuid,vg_name,vg_systemid")
+    rows = sorted((it for it in rows if it[0] in devices), key=lambda it: devices.index(it[0]))
+    for group, owner in {group: owner for _, group, _, owner in rows if owner}.items():
+        config = f'--config=global/system_id_source="lvmlocal" local/system_id="{owner}"'
+        run("lvm", "vgchange", "-y", config, "--systemid", "", f"--select=vg_uuid={group}")
+    names = {group: name for _, group, name, _ in rows if group}
+    for group, name in names.items():
+        if next(it for it in names if names[it] == name) != group:
+            free = (f"{name}{number}" for number in range(1, len(names) + 1))
+            names[group] = next(it for it in free if it not in names.values())
+            run("lvm", "vgrename", group, names[group])
+    return {device: group for device, group, *_ in rows}
+
+
 def _report(command: str, fields: str) -> list[list[str]]:
-    options = ("--noheadings", "--separator=|", "--units=b", "--nosuffix", "-o", fields)
-    rows = (line.strip().split("|") for line in run("lvm", command, *options)[1].splitlines())
+    options = ("--foreign", "--noheadings", "--separator=|", "--units=b", "--nosuffix", "-o")
+    lines = run("lvm", command, *options, fields)[1].splitlines()
+    rows = (line.strip().split("|") for line in lines)
     return [row for row in rows if len(row) == len(fields.split(","))]
+
+
+def _btrfs_number(device: str) -> bytes:
+    with Path(device).open("rb") as file:
+        file.seek(_BTRFS_DEVID_OFFSET)
+        return file.read(8)
 
 
 def _map_partitions() -> list[tuple[int, str, int]]:

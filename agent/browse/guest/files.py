@@ -22,6 +22,13 @@ SPARSE_BYTES_MIN = 1024 * 1024
 # A larger one bypasses the page cache, which takes most of an emulated guest's time.
 DIRECT_BYTES_MIN = 128 * 1024
 PAGE_BYTES = 4096
+# The last two are for a name that NTFS or exFAT cannot have.
+_NO_SUCH_NAME = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EILSEQ, errno.EOVERFLOW)
+# Followed by the type and a number.
+MOUNT_PREFIX = "/mnt/"
+_NTFS_PREFIX = f"{MOUNT_PREFIX}ntfs".encode()
+# An alias of a Windows app, which has no content.
+_APP_TAG = b"0x8000001b"
 
 Frames = Iterator[bytes | memoryview]
 
@@ -140,7 +147,7 @@ def _follow(root: bytes, start: list[bytes], name: bytes) -> list[bytes] | None:
         try:
             is_link = stat.S_ISLNK(os.lstat(path).st_mode)
         except OSError as error:
-            if error.errno in (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EILSEQ):
+            if error.errno in _NO_SUCH_NAME:
                 return None
             raise
         if not is_link:
@@ -148,16 +155,21 @@ def _follow(root: bytes, start: list[bytes], name: bytes) -> list[bytes] | None:
             continue
         if (links := links + 1) > LINKS_MAX:
             return None
-        target = _target(path, root)
+        target = _target(path)
         here = [] if target.startswith(b"/") else here
         left += reversed(target.split(b"/"))
     return here
 
 
-def _target(link: bytes, root: bytes) -> bytes:
-    """ntfs-3g puts its mount point before the target of a junction."""
+def _target(link: bytes, *, is_read: bool = True) -> bytes:
+    """ntfs-3g shows files that it cannot read as links, and junctions with its mount point."""
     target = os.readlink(link)
-    return target.removeprefix(root) if target.startswith(root + b"/") else target
+    if not link.startswith(_NTFS_PREFIX):
+        return target
+    if is_read and target.startswith(b"unsupported reparse") and not target.endswith(_APP_TAG):
+        why = "only Windows can read it (CompactOS, deduplication or cloud storage)"
+        raise OSError(errno.ENOTSUP, why, link)
+    return b"/" + b"".join(target.split(b"/", 3)[3:]) if target.startswith(_NTFS_PREFIX) else target
 
 
 def _names(directory: bytes) -> list[bytes]:
@@ -175,6 +187,7 @@ def _names(directory: bytes) -> list[bytes]:
 def _entry(
     path: bytes, status: os.stat_result, depth: int, extents: Sequence[tuple[int, int]] = ()
 ) -> bytes:
+    target = _target(path, is_read=False) if stat.S_ISLNK(status.st_mode) else b""
     fields = {
         "name": path.rpartition(b"/")[2].decode("latin-1") if depth else "",
         "depth": depth,
@@ -183,7 +196,7 @@ def _entry(
         "mtime": status.st_mtime_ns // 10**9,
         "uid": status.st_uid,
         "gid": status.st_gid,
-        "target": os.readlink(path).decode("latin-1") if stat.S_ISLNK(status.st_mode) else "",
+        "target": target.decode("latin-1"),
         "extents": extents,
     }
     return json_frame(frames.ENTRY, fields)
@@ -203,6 +216,8 @@ def _tree(top: bytes, buffer: memoryview | None) -> Frames:
         if stat.S_ISREG(status.st_mode):
             yield from _file(path, status, depth, buffer)
             continue
+        if stat.S_ISLNK(status.st_mode):
+            _target(path)
         yield _entry(path, status, depth)
         if stat.S_ISDIR(status.st_mode):
             levels.append((path, iter(_names(path))))

@@ -33,10 +33,10 @@ def load_modules(group: str) -> None:
 
 
 class KernelLog:
-    """``last`` is the newest message about a file system."""
+    """``last`` has the newest messages about file systems."""
 
     def __init__(self) -> None:
-        self.last = ""
+        self.last: list[str] = []
         self._file = os.open("/dev/kmsg", os.O_RDONLY | os.O_NONBLOCK)
         self._lock = threading.Lock()
         self._broken: Failure | None = None
@@ -72,7 +72,9 @@ class KernelLog:
             self._broken = Failure(frames.IO_ERROR)
         elif "Invalidating snapshot" in message or "I/O error on dev zram" in message:
             self._broken = self._broken or Failure(frames.UNREADABLE, _OVERFLOW)
-        elif message.startswith(("EXT4-fs error", "FAT-fs")) and " error" in message:
+        elif message.startswith("EXT4-fs error") or (
+            message.startswith("FAT-fs") and (" error" in message or " failed" in message)
+        ):
             self._damage = self._damage[0] + 1, message
         if message.startswith(("EXT4-fs", "XFS", "BTRFS", "FAT-fs", "exFAT-fs")):
-            self.last = message
+            self.last = [*self.last[-2:], message.partition("): ")[2] or message]
