@@ -37,6 +37,8 @@ BY_PATH = {
     "systemd/*": ("*/test_site*", "tests/release/*"),
     "standalone/*": ("*/test_up*",),
     "agent/libvirt/*": ("tests/contract/*",),
+    "agent/browse/guest/*": ("tests/contract/files/*",),
+    "agent/containers/*initrd*": ("tests/contract/files/*",),
     "controlplane/*sagas*": ("tests/sim/test_sagas.py",),
     "tests/data/previous_release/*": ("*previous*", "*upgrade*", "*skew*", "*/test_site*"),
     "tests/data/*.cluster": ("*scheduler*",),

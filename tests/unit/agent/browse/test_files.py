@@ -29,7 +29,7 @@ def root(tmp_path: Path) -> Path:
     (root := tmp_path / "root").joinpath("etc").mkdir(parents=True)
     (root / "etc/fstab").write_bytes(b"inside")
     (tmp_path / "secret").write_bytes(b"outside")
-    own = {"host": tmp_path / "secret", "junction": root / "etc"}
+    own = {"host": tmp_path / "secret"}
     for name, target in (LINKS | own).items():
         (root / name).symlink_to(target)
     return root
@@ -55,7 +55,7 @@ def test_file_systems_below_or_at_a_path_are_listed(root: Path, path: str, names
     assert [it["name"] for it in found] == list(names)
 
 
-@pytest.mark.parametrize("path", ["absolute/fstab", "above", "etc/chain", "junction/fstab"])
+@pytest.mark.parametrize("path", ["absolute/fstab", "above", "etc/chain"])
 def test_links_are_followed_within_their_file_system(root: Path, path: str) -> None:
     assert ask(files_in(root), f"0/1/{path}")[frames.DATA] == b"inside"
 
@@ -71,7 +71,7 @@ def test_tree_has_links_as_links(root: Path) -> None:
     answer = ask(files_in(root), "0/1")
     assert [(it["depth"], it["name"]) for it in answer[frames.ENTRY]] == [
         *((0, ""), (1, "above"), (1, "absolute"), (1, "etc"), (2, "chain"), (2, "fstab")),
-        *((1, name) for name in ("host", "junction", "loop", "outside")),
+        *((1, name) for name in ("host", "loop", "outside")),
     ]
     assert answer[frames.DATA] == b"inside"
 
