@@ -74,7 +74,8 @@ class Helper:
         self._used_s = self._loop.time()
         self.is_ready, self._reserved_until_s = True, self._used_s + FIRST_REQUEST_S
         try:
-            while (left_s := self._idle_left_s()) > 0:
+            # A wait for a rounding error would not advance a virtual clock.
+            while (left_s := self._idle_left_s()) > 0.001:
                 if (await asyncio.wait([self._failure], timeout=left_s))[0]:
                     raise HypervisorError(self._failure.result())
         finally:
