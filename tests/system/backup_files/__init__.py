@@ -1,0 +1,1 @@
+"""Single files from backups, with real helpers and a real vault."""
