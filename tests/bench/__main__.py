@@ -41,6 +41,7 @@ from tests.bench import (
     bench_traces,
 )
 from tests.bench.api import bench_api, bench_limits, bench_login, bench_replicas
+from tests.bench.backup_files import bench_files
 from tests.bench.buckets import bench_bucket
 from tests.bench.cells import bench_cells, bench_peers, bench_recovery
 from tests.bench.clouds import bench_clouds
@@ -80,6 +81,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "migrate": bench_migrate.run,
     "networks": bench_networks.run,
     "backup": bench_backup.run,
+    "files": bench_files.run,
     "bucket": bench_bucket.run,
     "storage": bench_storage.run,
     "pools": bench_pools.run,
