@@ -32,6 +32,7 @@ from schemathesis.specs.openapi.checks import (
 )
 
 from controlplane.api.openapi import build_document
+from controlplane.api.server import HEAD_BYTES_MAX
 from controlplane.registry import ROUTES
 from shared.runtime.codec import to_json
 from shared.version import VERSION
@@ -89,6 +90,8 @@ ABOUT_EXISTING = _schema(EXISTING).include(path_regex="{(vm|node|image)}")
 
 
 def _check(case: Any, client: requests.Session, replica: ReplicaProcess) -> None:
+    if 3 * len(str(case.query).encode()) > HEAD_BYTES_MAX:
+        return  # Percent-encoded, it may be refused before the API sees it.
     answer = case.call_and_validate(
         base_url=replica.api_url,
         session=client,
