@@ -38,7 +38,7 @@ TOP_LEVEL_TEXT = ("*.md", "*.toml", "*.yml", "*.yaml", "*.service", "*.j2", "*.s
 
 BANNED_NAMES = {"base", "common", "helper", "helpers", "manager", "misc", "util", "utils"}
 # These are about the guests called helpers, which read files from backups.
-ABOUT_HELPERS = re.compile(r"agent/browse/|/backup_files/|file_helpers\.py|/helper_initrd\.py")
+ABOUT_HELPERS = re.compile(r"/browse/|/backup_files/|/contract/files/|file_helpers|helper_initrd")
 # Pictures of the docs, and what Python makes beside modules.
 BINARY = {".png", ".pyc"}
 # Spelled in parts, so that this file does not break its own rule.

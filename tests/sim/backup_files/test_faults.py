@@ -25,11 +25,11 @@ from tests import previous_release
 from tests.sim.backup_files.bench import FilesBench, play
 from tests.sim.bench import ADMIN
 from tests.sim.maintenance.bench import ONE, THREE, TWO
-from tests.sim.maintenance.test_shutdown import Site
 from tests.sim.streams import leader
 from tests.sim.workloads.browsing.files import LARGE_FILE
 from tests.worlds.core.archived import TARGET
 from tests.worlds.sim.node_loss import lose
+from tests.worlds.sim.shutdowns import Site
 
 long = pytest.mark.long
 
