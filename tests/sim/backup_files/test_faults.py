@@ -11,6 +11,8 @@ from agent.simulated.file_helpers import SAMPLES
 from controlplane.features.backup_files.errors import HelperFailed
 from controlplane.features.backups.services.backup_targets import BACKUP_TARGETS
 from controlplane.features.backups.simulated import UNUSED_LIMIT_S
+from controlplane.features.maintenance.schemas import ClusterShutdownOrder, ClusterStartOrder
+from controlplane.features.maintenance.services import shut_down_cluster, start_cluster
 from controlplane.services.context import Scope
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.identity.tenants import TENANTS, NewTenant, create_tenant
@@ -20,7 +22,7 @@ from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import DrainOrder
 from shared.errors import StateConflict, UpgradeUnfinished
 from shared.model import OperationState
-from shared.parts.cluster.maintenance import UpdateStage
+from shared.parts.cluster.maintenance import ShutdownState, UpdateStage
 from tests import previous_release
 from tests.sim.backup_files.bench import FilesBench, play
 from tests.sim.bench import ADMIN
@@ -75,13 +77,14 @@ async def cancel(bench: FilesBench) -> None:
 
 
 async def shut_down(bench: FilesBench) -> None:
-    site = Site(bench)
-    await site.shut_down()
+    await bench.call(shut_down_cluster, ClusterShutdownOrder())
+    state = bench.cluster.context().state
+    await bench.until(lambda: state.cluster().shutdown.state is ShutdownState.DOWN)
     with pytest.raises(StateConflict, match="shut down"):
         await bench.read()
     await bench.leaves_nothing(5)
-    await site.start()
-    await bench.until(lambda: site.shutdown() is None)
+    await bench.call(start_cluster, ClusterStartOrder())
+    await bench.until(lambda: state.cluster().shutdown is None)
 
 
 LONG_ENDS = (lose_node, lose_vault, remove_its_node, roll, cancel, shut_down)
