@@ -18,7 +18,12 @@ from shared.backup_files import frames
 SECTOR = 512
 # Each read is split into chunks, and each write copies one.
 CHUNK_SECTORS = 128
-OVERLAY_SIZE, OVERLAY_MEMORY = "1G", "192M"
+OVERLAY_SIZE, OVERLAY_MEMORY = "1G", "128M"
+# Bounds the writes on their way to zram, which would otherwise use up the helper's memory.
+_SETTINGS = {
+    "/proc/sys/vm/dirty_bytes": 8 * 1024 * 1024,
+    "/sys/module/dm_snapshot/parameters/snapshot_cow_threshold": 64,
+}
 READ_AHEAD_KIB = 2048
 LVM = "LVM2_member"
 _LOOP_SET_FD, _LOOP_CTL_GET_FREE = 0x4C00, 0x4C82
@@ -146,9 +151,10 @@ def _adopt_groups(devices: list[str]) -> dict[str, str]:
     """Make volume groups usable that have a system ID, or another's name. Return each device's."""
     rows = _report("pvs", "pv_name,vg_uuid,vg_name,vg_systemid")
     rows = sorted((it for it in rows if it[0] in devices), key=lambda it: devices.index(it[0]))
-    for group, owner in {group: owner for _, group, _, owner in rows if owner}.items():
+    for group, name, owner in {tuple(row[1:]) for row in rows if row[3]}:
         config = f'--config=global/system_id_source="lvmlocal" local/system_id="{owner}"'
-        run("lvm", "vgchange", "-y", config, "--systemid", "", f"--select=vg_uuid={group}")
+        own = ",".join(device for device, other, *_ in rows if other == group)
+        run("lvm", "vgchange", "-y", config, f"--devices={own}", "--systemid", "", name)
     names = {group: name for _, group, name, _ in rows if group}
     for group, name in names.items():
         if next(it for it in names if names[it] == name) != group:
@@ -173,6 +179,8 @@ def _btrfs_number(device: str) -> bytes:
 
 def _map_partitions() -> list[tuple[int, str, int]]:
     """Map each partition over its disk's overlay. Return their disks, numbers and sizes."""
+    for setting, value in _SETTINGS.items():
+        Path(setting).write_text(str(value))
     snapshots, tables, found = [], [], []
     disks = {int((it / "serial").read_text()): it for it in Path("/sys/block").glob("vd*")}
     for disk, path in sorted(disks.items()):
