@@ -1,7 +1,7 @@
 """Implements the port ``FileHelpers`` with transient domains.
 
-A helper ends with the connection that has started it. After a restart of libvirtd it does not,
-but powers itself off once its ports are closed, and the next helper of its slot destroys it.
+A helper ends with the connection that has started it. After a restart of libvirtd it is
+destroyed by name. If the agent dies too, it powers itself off, or the next in its slot ends it.
 """
 
 from __future__ import annotations
@@ -25,10 +25,12 @@ from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage.disk_domains import end_leftover, helper_xml
 from agent.libvirt.xml.disk_source import DiskSource
 from shared.backup_files.frames import PAYLOAD_BYTES_MAX, PORTS
-from shared.errors import ArtefactMissing, HypervisorError
+from shared.errors import ArtefactMissing, HypervisorError, HypervisorUnavailable
 from shared.parts.containers import CMDLINE, HELPER_INITRD, HELPER_MEMORY_MIB, KERNEL
 from shared.parts.virtualization import KvmFinding
 
+# A libvirtd that restarts is back within seconds.
+RECONNECT_LIMIT_S = 15.0
 # Devices on the root bus need no PCIe ports, which the guest would take time to probe.
 _FIRST_PCI_SLOT = 2
 # Clearing the buffer of each write slows downloads, and a helper's memory has only its backup.
@@ -88,8 +90,13 @@ class LibvirtFileHelpers:
             yield
         finally:
             released.set()
-            with contextlib.suppress(HypervisorError):
-                await holding
+            with contextlib.suppress(HypervisorError, TimeoutError):
+                try:
+                    await holding
+                except HypervisorUnavailable:
+                    async with asyncio.timeout(RECONNECT_LIMIT_S):
+                        await self._link.wait_connected()
+                    await self._link.act(lambda connection: end_leftover(connection, name))
 
     def _xml(self, name: str, domain_type: str, disks: Sequence[Export], ports: Path) -> str:
         devices = [

@@ -111,7 +111,10 @@ class Answer:
         self._file_systems += 1
         _require(found.disk < self._disks and self._file_systems <= FILE_SYSTEMS_MAX)
         _require(not self._names)
-        return found
+        texts = {
+            name: getattr(found, name)[:TEXT_BYTES_MAX] for name in ("kind", "label", "reason")
+        }
+        return msgspec.structs.replace(found, **texts)
 
     def _entry(self, entry: Entry) -> Entry:
         depth, name, names = entry.depth, entry.name, self._names

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import logging
 from datetime import timedelta
 
 from msgspec.structs import replace
@@ -44,6 +45,8 @@ from shared.model import BootSpec, Node, NodeState, Operation, Vm, VmSpec
 from shared.parts.containers import HELPER_INITRD, HELPER_MEMORY_MIB, KERNEL
 from shared.runtime.codec import pack, unpack
 from shared.runtime.timeouts import TIMEOUT_FACTOR
+
+log = logging.getLogger("controlplane.sagas.browse")
 
 # A helper that lists a directory is idle again within this time.
 PLACE_LIMIT = timedelta(seconds=8) * TIMEOUT_FACTOR
@@ -87,7 +90,9 @@ async def _place(context: StepContext) -> Outcome:
         with contextlib.suppress(NovacronError):
             if (await _end_helper(context, other, if_idle=True)).stage in _GONE:
                 return Writes(commands.release_other(other.id))
-    is_starting = any(other.phase == commands.START for other in candidates)
+    # One that has just begun to serve is busy with its first request.
+    since = context.parts.clock.now() - PLACE_LIMIT
+    is_starting = any(it.phase == commands.START or it.updated_at > since for it in candidates)
     limit = START_LIMIT if is_starting else PLACE_LIMIT
     if context.is_over_limit(limit) or not (candidates or context.unconnected()):
         raise StepFailed(fault)
@@ -279,4 +284,9 @@ async def _ask(context: StepContext, node_id: str, order: BrowseOrder) -> Helper
         domain_name="",
         payload=pack(order),
     )
-    return unpack(await ask_agent(context, node_id, query), HelperState)
+    try:
+        return unpack(await ask_agent(context, node_id, query), HelperState)
+    except Unavailable as error:
+        # Its text names the node, which a tenant's members must not see.
+        log.info("%s: %s", context.operation.id, error)
+        raise Unavailable("the helper's node does not answer") from error

@@ -13,6 +13,7 @@ import pytest
 
 from agent.simulated import file_helpers
 from agent.simulated.file_helpers import SAMPLES
+from controlplane.features.backup_files.services import files
 from shared.text.units import MIB
 from standalone.simulated_node import SimulatedNode
 from tests.worlds.api.logins import PASSWORD
@@ -137,6 +138,28 @@ def test_listed_file_and_directory_are_downloaded(site, client):
     assert directory.headers["content-disposition"] == "attachment; filename*=UTF-8''var.tar"
     with tarfile.open(fileobj=io.BytesIO(directory.content)) as archive:
         assert archive.extractfile("var/log/syslog").read() == SAMPLES["2"]["var/log/syslog"]
+
+
+def test_a_page_of_long_names_ends_early_and_loses_none(site, monkeypatch):
+    def page(cursor=""):
+        return site.read(site.ada, "files", "/root/2", cursor=cursor).json()
+
+    whole = page()["items"]
+    monkeypatch.setattr(files, "PAGE_CHARS_MAX", 10)
+    pages = [page()]
+    while cursor := pages[-1]["next_cursor"]:
+        pages.append(page(cursor))
+    assert [it["items"] for it in pages] == [[item] for item in whole]
+
+
+def test_a_tenants_downloads_are_limited(site, monkeypatch, slow_file):
+    monkeypatch.setattr(files, "TENANT_DOWNLOADS_MAX", 1)
+    assert site.read(site.ada, ROUTES[1], FSTAB).is_success
+    url = f"/backups/{site.backup}/{ROUTES[1]}?path=/root/2/slow/file"
+    with site.ada.stream("GET", url) as first:
+        assert first.is_success
+        assert "1 downloads" in site.read(site.ada, ROUTES[1], FSTAB).json()["detail"]
+    until(lambda: site.read(site.ada, ROUTES[1], FSTAB), lambda answer: answer.is_success)
 
 
 def test_bad_path_is_a_problem(site, client):

@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import stat
-from collections.abc import AsyncGenerator, Iterable
-from contextlib import aclosing
+from collections import Counter
+from collections.abc import AsyncGenerator, AsyncIterator, Iterable
+from contextlib import aclosing, asynccontextmanager
 from datetime import UTC, datetime
 
 from controlplane.features.backup_files.answers import Answer, Entry, FileSystem, Part, as_text
 from controlplane.features.backup_files.contents import Archive, FileContent, entry_time
-from controlplane.features.backup_files.errors import FilesUnreadable, HelperFailed
+from controlplane.features.backup_files.errors import FilesUnreadable, HelperFailed, PathNotFound
 from controlplane.features.backup_files.schemas import (
     BackupFilesView,
     BackupFileSystemView,
@@ -20,14 +21,21 @@ from controlplane.features.backup_files.schemas import (
     FileType,
 )
 from controlplane.features.backup_files.services.helpers import Wanted, ask_helper, find_path
+from controlplane.services.authentication import still_holds
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.downloads import Attachment
 from controlplane.services.scope import needs
 from shared.backup_files.names import escaped, unescaped
-from shared.errors import FieldError, ValidationFailed
+from shared.errors import Conflict, FieldError, Forbidden, ValidationFailed
+from shared.messages.backup_orders import STALL_LIMIT_S
 
 # Small files are sent together.
 PIECE_BYTES_MIN = 64 * 1024
+# A page with very long names ends before its limit.
+PAGE_CHARS_MAX = 1024 * 1024
+# More than its two helpers serve at once, and a quarter of what a replica streams.
+TENANT_DOWNLOADS_MAX = 8
+RIGHTS_PERIOD_S = 1.0
 
 _TYPES = {
     stat.S_IFREG: FileType.FILE,
@@ -43,6 +51,30 @@ _MANY_MOMENTS_NOTE = (
 )
 
 
+class Downloads(Counter[str]):
+    """The downloads in progress on this replica, by tenant."""
+
+
+class _Page:
+    """``files`` has the path's own entry, and then those of its directory that fit."""
+
+    def __init__(self, path: str, limit: int) -> None:
+        self.path, self.has_more, self.has_ntfs = path, False, False
+        self.file_systems: list[FileSystem] = []
+        self.files: list[BackupFileView] = []
+        self._limit, self._chars = limit, 0
+
+    def add(self, part: Part) -> None:
+        if isinstance(part, FileSystem):
+            self.file_systems.append(part)
+            self.has_ntfs |= part.kind == "ntfs"
+        elif len(self.files) > self._limit or self._chars > PAGE_CHARS_MAX:
+            self.has_more = True
+        elif isinstance(part, Entry):
+            self.files.append(view := _view(part, self.path))
+            self._chars += len(view.name) + len(view.path) + len(view.target)
+
+
 @needs(Permission.VMS_EXPORT)
 async def list_files(
     context: Context, principal: Principal, reference: str, query: FileListQuery
@@ -53,18 +85,25 @@ async def list_files(
     Raises NotFound, PathNotFound, FilesUnreadable, HelperFailed, HelperStarting, StateConflict.
     """
     wanted = await find_path(context, principal, reference, query.path)
-    backup, path = wanted.backup, wanted.path()
+    backup, page = wanted.backup, _Page(wanted.path(), query.limit)
     after, limit = unescaped(query.cursor).decode("latin-1"), query.limit + 1
     answer = Answer(len(backup.disks), entries_max=limit + 1)
-    parts = [
-        it async for it in ask_helper(context, principal, wanted, answer, after=after, limit=limit)
-    ]
-    file_systems = [part for part in parts if isinstance(part, FileSystem)]
-    files = [_view(part, path) for part in parts if isinstance(part, Entry)]
-    has_ntfs = any(found.kind == "ntfs" for found in file_systems)
-    notes = {_NTFS_NOTE: has_ntfs and not backup.quiesced, _MANY_MOMENTS_NOTE: backup.many_moments}
+    try:
+        parts = ask_helper(context, principal, wanted, answer, after=after, limit=limit)
+        async with _in_time(), aclosing(parts):
+            async for part in parts:
+                page.add(part)
+                await asyncio.sleep(0)  # Escaping a long name takes milliseconds.
+    except PathNotFound as error:
+        if page.has_ntfs and not backup.quiesced:
+            raise PathNotFound(f"{error}; {_NTFS_NOTE}") from error
+        raise
+    notes = {
+        _NTFS_NOTE: page.has_ntfs and not backup.quiesced,
+        _MANY_MOMENTS_NOTE: backup.many_moments,
+    }
     return BackupFilesView(
-        path=path,
+        path=page.path,
         file_systems=tuple(
             BackupFileSystemView(
                 path=f"/{backup.disks[found.disk]}/{found.name}",
@@ -73,11 +112,11 @@ async def list_files(
                 size_bytes=found.size,
                 reason=as_text(found.reason),
             )
-            for found in file_systems
+            for found in page.file_systems
         ),
-        entry=files[0] if files else None,
-        items=tuple(files[1:limit]),
-        next_cursor=files[-2].name if len(files) > limit else None,
+        entry=page.files[0] if page.files else None,
+        items=tuple(page.files[1:]),
+        next_cursor=page.files[-1].name if page.has_more else None,
         notes=tuple(note for note, applies in notes.items() if applies),
     )
 
@@ -96,11 +135,51 @@ async def download_files(
         raise ValidationFailed((FieldError("/path", "bad_format", message),))
     name = wanted.names[-1] if len(wanted.names) > 2 else b"-".join(wanted.names)
     top: list[Entry] = []
-    pieces = _content(context, principal, wanted, name, top)
+    pieces = _guarded(context, principal, wanted, _content(context, principal, wanted, name, top))
     await anext(pieces)
     if stat.S_ISDIR(top[0].mode):
         return Attachment(name=f"{escaped(name)}.tar", size_bytes=None, pieces=pieces)
     return Attachment(name=escaped(name), size_bytes=top[0].size, pieces=pieces)
+
+
+async def _guarded(
+    context: Context, principal: Principal, wanted: Wanted, content: AsyncGenerator[bytes]
+) -> AsyncGenerator[bytes]:
+    """Pass a download on within its limits. The zeros of a hole outlast the helper's answer."""
+    downloads, loop = context.ports[Downloads], asyncio.get_running_loop()
+    if downloads[wanted.tenant] >= TENANT_DOWNLOADS_MAX:
+        raise Conflict(
+            f"the tenant has {TENANT_DOWNLOADS_MAX} downloads from backups in progress, the "
+            "maximum: wait for one to finish"
+        )
+    downloads[wanted.tenant] += 1
+    checked_s = loop.time()
+    try:
+        while True:
+            async with _in_time():
+                piece = await anext(content, None)
+            if piece is None:
+                return
+            if loop.time() - checked_s > RIGHTS_PERIOD_S and context.is_current():
+                checked_s = loop.time()
+                if not still_holds(context, principal, Permission.VMS_EXPORT):
+                    raise Forbidden(f"{principal.name} may no longer read files from backups")
+            yield piece
+    finally:
+        downloads[wanted.tenant] -= 1
+        await content.aclose()
+
+
+@asynccontextmanager
+async def _in_time() -> AsyncIterator[None]:
+    """A helper that sends a byte now and then must not keep its backup for days."""
+    try:
+        async with asyncio.timeout(STALL_LIMIT_S):
+            yield
+    except TimeoutError:
+        raise HelperFailed(
+            f"the helper has sent nothing of use for {STALL_LIMIT_S:.0f} s"
+        ) from None
 
 
 async def _content(

@@ -27,8 +27,7 @@ from controlplane.features.backup_files.errors import (
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.features.backups.services.backup_list import find_backup
 from controlplane.ports.agent_streams import AgentStream, AgentStreams
-from controlplane.services.authentication import still_holds
-from controlplane.services.context import Context, Permission, Principal
+from controlplane.services.context import Context, Principal
 from controlplane.services.history.operations import any_operation
 from controlplane.services.operation_starts import check_capacity
 from shared.backup_files import frames
@@ -36,12 +35,10 @@ from shared.backup_files.names import escaped, unescaped
 from shared.errors import (
     Disconnected,
     FieldError,
-    Forbidden,
     Unauthenticated,
     Unavailable,
     ValidationFailed,
 )
-from shared.messages.backup_orders import STALL_LIMIT_S
 from shared.messages.browse_orders import AskHelper
 from shared.messages.queries import Query, QueryKind
 from shared.model import Operation
@@ -52,13 +49,13 @@ log = logging.getLogger(__name__)
 
 # A helper usually boots within this time. It is below the timeouts of clients and proxies.
 START_WAIT_S = 20.0
-RIGHTS_PERIOD_S = 1.0
 
 
 class Wanted(Struct, frozen=True):
     """A path in a backup: its disk, its file system, and the names there."""
 
     source: Source
+    tenant: str
     backup: Backup
     names: tuple[bytes, ...]
 
@@ -73,7 +70,7 @@ async def find_path(context: Context, principal: Principal, reference: str, path
     if not path.startswith("/") or b".." in names or any(0 in name for name in names):
         message = "must be an absolute path without '..' or NUL, such as /root/2/etc/fstab"
         raise ValidationFailed((FieldError("/path", "bad_format", message),))
-    wanted = Wanted(Source(series=series.id, backup=backup.id), backup, names)
+    wanted = Wanted(Source(series=series.id, backup=backup.id), series.tenant, backup, names)
     if names and escaped(names[0]) not in backup.disks:
         disks = ", ".join(f"/{disk}" for disk in backup.disks)
         raise PathNotFound(
@@ -88,7 +85,7 @@ async def ask_helper(
 ) -> AsyncGenerator[Part]:
     """Yield the parts of a listing's ``page``, or else of a download, without the end.
 
-    Raises the errors of ``errors.py``, Forbidden, and what committing raises.
+    Raises the errors of ``errors.py``, and what committing raises.
     """
     check_capacity(context)
     path, by = wanted.path(), principal.author
@@ -101,13 +98,8 @@ async def ask_helper(
     request = json.dumps({"path": names, **page}).encode()
     stream = await _connect(context, operation, request, until_s, is_download=not page)
     keepalives = asyncio.create_task(_stay_alive(stream))
-    checked_s = loop.time()
     try:
         while piece := await _receive(stream):
-            if loop.time() - checked_s > RIGHTS_PERIOD_S and context.is_current():
-                checked_s = loop.time()
-                if not still_holds(context, principal, Permission.VMS_EXPORT):
-                    raise Forbidden(f"{principal.name} may no longer read files from backups")
             for part in answer.feed(piece):
                 if isinstance(part, End):
                     _check(part, wanted)
@@ -188,9 +180,8 @@ async def _stay_alive(stream: AgentStream) -> None:
 
 async def _receive(stream: AgentStream) -> bytes:
     try:
-        async with asyncio.timeout(STALL_LIMIT_S):
-            return await stream.receive()
-    except (TimeoutError, Unauthenticated):
+        return await stream.receive()
+    except Unauthenticated:
         return b""
 
 

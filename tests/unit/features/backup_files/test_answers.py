@@ -197,7 +197,11 @@ async def test_request_that_the_agent_refuses_is_to_be_repeated(event: str, afte
 
 
 @pytest.mark.virtual_clock
-async def test_replica_sends_a_limited_number_of_downloads() -> None:
+async def test_replica_sends_a_limited_number_of_downloads(monkeypatch) -> None:
+    monkeypatch.setattr(
+        "controlplane.features.backup_files.services.files.TENANT_DOWNLOADS_MAX", 99
+    )
+
     async def connect(*_: object) -> None:
         await asyncio.sleep(60)
 
