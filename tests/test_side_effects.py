@@ -78,6 +78,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
 }
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
+    "ask_helper": "its callers have found the backup in the principal's scope",
     "action_command": "names the author of a use case's command",
     "begin_sign_on": "begins a login",
     "change_command": "names the author of a use case's command",

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Iterator, Mapping
+from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Protocol
 
@@ -12,16 +12,13 @@ import pytest
 
 from agent.hypervisor.restores import Export
 from agent.libvirt.driver import LibvirtDriver
-from agent.simulated.driver import SimulatedDriver, simulated_facts
-from agent.simulated.node import SimulatedNodeState
-from agent.simulated.restores import SimulatedExports
-from shared.errors import HypervisorError, Unauthenticated
-from shared.messages.vault import VaultPlace
+from agent.simulated.driver import SimulatedDriver
+from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile
-from shared.runtime.clock import SystemClock
 from shared.text.units import GIB
 from tests.contract.disks.disk_files import rbd_copy, shows_the_same
 from tests.contract.disks.exported_disk import Exported
+from tests.contract.disks.simulated_offer import SimulatedWorld
 from tests.contract.hypervisor_worlds import (
     STORAGE_WORLDS,
     storage_driver,
@@ -30,7 +27,6 @@ from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 
 FILE = PoolFile(pool="default", name="vm-1-root.qcow2")
 COPY = PoolFile(pool="default", name="vm-1-root+1.qcow2")
-PLACE = VaultPlace(name="v1", address="v1:8446")
 
 
 class World(Protocol):
@@ -46,34 +42,6 @@ class World(Protocol):
     def cut(self) -> None:
         """End the connection to the vault for good."""
         ...
-
-
-class SimulatedWorld:
-    blocks: Mapping[int, int] = {0: 7, 900: 8}
-
-    def __init__(self) -> None:
-        self.state = SimulatedNodeState(simulated_facts())
-        self.state.fabric.vaults = self
-        self.driver = SimulatedDriver(self.state, SystemClock())
-        self.source = Export("", "root")
-
-    async def connect(self) -> None:
-        exports = SimulatedExports(self.state.fabric, self.state.address)
-        self.source = Export(await exports.open("relay", PLACE, "token"), "root")
-
-    def has_all(self, file: PoolFile) -> bool:
-        return self.state.storage.read(file) == self.blocks
-
-    def cut(self) -> None:
-        self.state.fabric.exports.clear()
-
-    def fetch(self, place: VaultPlace, token: str) -> Mapping[int, int]:
-        if (place, token) != (PLACE, "token"):
-            raise Unauthenticated("the vault does not know the token")
-        return self.blocks
-
-    def save(self, *arguments: object) -> None:  # type: ignore[override]
-        """Take no backup here."""
 
 
 class LibvirtWorld:

@@ -10,7 +10,7 @@ import pytest
 from agent.simulated.file_helpers import SAMPLES
 from shared.backup_files import frames
 from shared.text.units import MIB
-from tests.contract.disks.test_disk_restores import SimulatedWorld
+from tests.contract.disks.simulated_offer import SimulatedWorld
 from tests.contract.files.helper_client import Client, Node, answer_of, ext4, real_node
 from tests.contract.files.sample_disks import partition
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
