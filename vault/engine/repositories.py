@@ -354,11 +354,12 @@ def _mark_deletion(url: str, name: str) -> None:
 
 def _mark_deleted_segments(url: str, repository: Any) -> None:
     """Mark each segment before it is deleted, so that a copy can tell it from a lost one."""
-    delete = repository.io.delete_segment
+    delete, last = repository.io.delete_segment, repository.get_transaction_id()
 
     def mark_and_delete(segment: int) -> None:
         file = Path(repository.io.segment_filename(segment)).relative_to(repository.path)
-        _mark_deletion(url, f"{repository.id.hex()}.{file}")
+        if segment <= last:  # No copy has a later one, whose number may be used again.
+            _mark_deletion(url, f"{repository.id.hex()}.{file}")
         delete(segment)
 
     repository.io.delete_segment = mark_and_delete
