@@ -10,7 +10,7 @@ from .transport import Transport
 from .views.backup_files import BackupFileView
 
 _BLOCK = 512
-_PAX_BYTES_MAX = 1024 * 1024
+_EXTENDED_BYTES_MAX = 1024 * 1024
 
 
 def read_file(
@@ -28,19 +28,30 @@ def read_file(
     with transport.download(
         route, (("path", path),), tenant=tenant, base="", timeout_s=DISKS_IDLE_TIMEOUT_S
     ) as stream:
-        pieces = stream.pieces()
+        archive = _Archive(pieces := stream.pieces())
         try:
             if entry is not None:
                 is_tar = entry.type == "directory"
-                pieces = _Archive(pieces).checked() if is_tar else _sized(pieces, entry.size_bytes)
+                pieces = archive.checked() if is_tar else _sized(pieces, entry.size_bytes)
             yield from pieces
         except (EOFError, Unreachable) as error:
+            place = f"; it ended at or after {_escaped(archive.name)}" if archive.name else ""
             raise Unreachable(
-                f"the download of {path} is incomplete: {getattr(error, 'message', error)}",
-                "try again; if it ends at the same place, verify the backup",
+                f"the download of {path} is incomplete: {getattr(error, 'message', error)}{place}",
+                "try again; if it ends at the same place, a file there is unreadable (some need "
+                "Windows), or the backup is damaged: verify it",
             ) from error
         except ValueError as error:
             raise UnexpectedResponse(f"the download of {path} is damaged: {error}") from error
+
+
+def _escaped(name: bytes) -> str:
+    """Return a name as the API writes it in paths."""
+    return "".join(
+        char if char.isprintable() else "\\x" + raw.hex(" ").replace(" ", "\\x")
+        for char in name.decode(errors="surrogateescape").replace("\\", "\\\\")
+        for raw in [char.encode(errors="surrogateescape")]
+    )
 
 
 def _sized(pieces: Iterator[bytes], missing: int) -> Iterator[bytes]:
@@ -57,10 +68,11 @@ class _Archive:
 
     def __init__(self, pieces: Iterator[bytes]) -> None:
         self._pieces, self._piece, self._position = pieces, b"", 0
+        self.name = b""  # of the last member that has begun
 
     def checked(self) -> Iterator[bytes]:
         """Raises EOFError, ValueError."""
-        pax_size = None
+        extended: dict[bytes, bytes] = {}
         while any(header := (yield from self._take(_BLOCK))):
             # GNU's format writes a size of 8 GiB or more in binary, and pax in a header of its own.
             size = (
@@ -68,11 +80,14 @@ class _Archive:
             )
             if header[257:262] != b"ustar" or size < 0:
                 raise ValueError("it is not a tar archive")
-            if header[156:157] == b"x" and size <= _PAX_BYTES_MAX:
-                pax_size = _pax_size((yield from self._take(size)))
+            if (kind := header[156:157]) in b"xLK" and size <= _EXTENDED_BYTES_MAX:
+                data = yield from self._take(size)  # GNU's L is a long name, K a link's target
+                extended |= _pax_records(data) if kind == b"x" else {kind: data}
             else:
+                names = (*map(extended.get, (b"GNU.sparse.name", b"path", b"L")), header[:100])
+                self.name = next(filter(None, names)).partition(b"\0")[0]
                 # The data of a sparse member, with its map, has this size too.
-                size, pax_size = size if pax_size is None else pax_size, None
+                size, extended = int(extended.get(b"size", size)), {}
                 self._position += size
             self._position += -size % _BLOCK
         if any((yield from self._take(_BLOCK))):
@@ -94,13 +109,15 @@ class _Archive:
             yield self._piece
 
 
-def _pax_size(records: bytes) -> int | None:
-    """Return the size in an extended header, whose records are ``LENGTH KEY=VALUE`` lines."""
-    size = None
+def _pax_records(records: bytes) -> dict[bytes, bytes]:
+    """Return the size and the names among an extended header's ``LENGTH KEY=VALUE`` lines."""
+    found = {}
     while records:
         length = int(records.partition(b" ")[0])
         key, equals, value = records[:length].partition(b" ")[2].partition(b"=")
-        if length <= 0 or not equals or (key == b"size" and (size := int(value)) < 0):
+        if length <= 0 or not equals or (key == b"size" and int(value) < 0):
             raise ValueError("an extended header is not valid")
+        if key in (b"size", b"path", b"GNU.sparse.name"):
+            found[key] = value.removesuffix(b"\n")
         records = records[length:]
-    return size
+    return found

@@ -98,7 +98,16 @@ class Stream:
         return int(digits) if (digits := first.removeprefix("bytes ")).isdecimal() else 0
 
     def pieces(self) -> Iterator[bytes]:
-        return self._until_broken(iter(lambda: read_body(self._response, PIECE_BYTES), b""))
+        """Yield the body; of one that is cut short, also what has arrived of its last piece."""
+        return self._until_broken(self._pieces())
+
+    def _pieces(self) -> Iterator[bytes]:
+        try:
+            yield from iter(lambda: read_body(self._response, PIECE_BYTES), b"")
+        except http.client.IncompleteRead as error:
+            if error.partial:
+                yield error.partial
+            raise
 
     def lines(self) -> Iterator[bytes]:
         """Yield the lines without their line ends."""

@@ -13,6 +13,7 @@ import sdk
 from controlplane.features.backup_files.answers import Entry
 from controlplane.features.backup_files.contents import Archive
 from sdk.backup_files import _Archive
+from shared.backup_files.names import escaped
 from tests.worlds.cli.fake_api import FakeApi, Reply, problem
 
 MIB = 1024 * 1024
@@ -56,6 +57,21 @@ def test_a_member_may_exceed_8_gib() -> None:
     for head in (member.tobuf(tarfile.GNU_FORMAT), member.tobuf(tarfile.PAX_FORMAT), sparse):
         pieces = chain([head], repeat(b"x" * MIB, 9000), [bytes(1024)])
         assert sum(map(len, _Archive(pieces).checked())) == len(head) + size + 1024
+
+
+@pytest.mark.parametrize("size", [512, MIB], ids=["plain", "sparse"])
+@pytest.mark.parametrize("name", [b"/a", "/ä\\\x1b\u202e".encode() + b"\xff" * 200], ids=len)
+def test_a_cut_archive_names_its_last_member(
+    client: sdk.Client, api: FakeApi, name: bytes, size: int
+) -> None:
+    data = an_archive()[:-1024] + Archive(b"top").member(name, entry(size, (0, 512)))
+    api.on("GET", "backups/b1/files", {"entry": {"type": "directory"}})
+    headers = {"Content-Type": "application/octet-stream"}
+    api.on("GET", "backups/b1/files/content", Reply(data, headers=headers, missing_bytes=9))
+
+    with pytest.raises(sdk.Unreachable, match="unreadable") as raised:
+        list(client.backups.download_file("b1", path="/root/2/top"))
+    assert raised.value.message.endswith(f"at or after top{escaped(name)}")
 
 
 def test_a_download_outlasts_the_helpers_start_and_is_checked(
