@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shlex
 import stat
 from collections.abc import Iterator
@@ -29,6 +30,9 @@ NEWEST_BACKUPS = 10
 _ENTRY_ROW = "{:10}   {:>5}   {:>5}   {:>12}   {:20}   {}"
 _BACKUP_ROW = "{}   {:20}   {:>12}   {}"
 _TYPE_LETTERS = {"file": "-", "directory": "d", "symlink": "l"}
+_ABOUT_EVERY_BACKUP = ("validation", "upgrade_unfinished")
+# The API appends this warning to ``path_not_found`` on NTFS.
+_WARNING = re.compile("; (the guest was not quiesced.*)")
 
 
 class NotInBackups(CliError):
@@ -123,12 +127,17 @@ def find_in_backups(
             tell_notes(invocation, page, backup.id)
         except CliError as error:
             problem = error.document()
+            if error.exit_with() is Exit.AUTH or problem["code"] in _ABOUT_EVERY_BACKUP:
+                raise
         items.append({"backup": backup.id, "at": backup.at, "entry": entry, "problem": problem})
+        size, remark = _finding(entry, problem or {})
         if output.form is Format.TABLE:
-            cells = (backup.id, out.stamp(backup.at), *_finding(entry, problem or {}))
+            cells = (backup.id, out.stamp(backup.at), size, remark)
             terminal.print(printable(_BACKUP_ROW.format(*cells)))
         elif output.form is Format.NAME and entry is not None:
             output.names([printable(backup.id)])
+        elif output.form is Format.NAME and remark != NOTHING:
+            terminal.tell(printable(f"{backup.id}: {size}: {remark}"))
     if output.form is Format.JSON:
         output.json(msgspec.json.encode({"items": items}))
     newest = next((item["backup"] for item in items if item["entry"]), None)
@@ -148,7 +157,8 @@ def _finding(entry: BackupFileView | None, problem: dict[str, object]) -> tuple[
         size = entry.size_bytes if entry.type == "file" else entry.type
         return size, out.stamp(entry.modified_at)
     if problem.get("code") == "path_not_found":
-        return "missing", NOTHING
+        warning = _WARNING.search(str(problem.get("detail")))
+        return "missing", warning[1] if warning else NOTHING
     return "unknown", str(problem.get("detail") or problem.get("title") or "it is not a file")
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 import tempfile
 from collections.abc import Iterator
@@ -36,13 +37,23 @@ def complete_file(file: Path, *, force: bool) -> Iterator[BinaryIO]:
         if force:
             draft.replace(file)
         else:
-            file.hardlink_to(draft)  # unlike a rename, a link never replaces a file
+            _publish_new(draft, file)
     except FileExistsError as error:
         raise _exists_error(file) from error
     finally:
         with contextlib.suppress(FileNotFoundError):
             draft.unlink()
     sync_directory(file.parent)
+
+
+def _publish_new(draft: Path, file: Path) -> None:
+    try:
+        file.hardlink_to(draft)  # unlike a rename, a link never replaces a file
+    except OSError as error:
+        if error.errno not in (errno.EPERM, errno.ENOTSUP):
+            raise
+        file.touch(0o600, exist_ok=False)  # FAT and exFAT have no hard links: reserve the name
+        draft.replace(file)
 
 
 def _exists_error(file: Path) -> CliError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import errno
 import json
 import os
 from collections.abc import Iterator
@@ -11,6 +12,7 @@ from typing import Any
 import pytest
 
 from controlplane.cli.backup import file_download
+from controlplane.features.backup_files.services.files import _NTFS_NOTE
 from sdk import retries
 from tests.worlds.cli.fake_api import Cli, FakeApi, FakeTerminal, Reply, listing, problem
 from tests.worlds.cli.fixtures import api, cell, cli
@@ -133,12 +135,27 @@ def test_the_newest_backup_with_a_file_is_found(cli: Cli, api: FakeApi) -> None:
         assert len(json.loads(cli.stdout)["items"]) == count
 
 
+def test_doubts_about_newer_backups_are_shown(cli: Cli, api: FakeApi) -> None:
+    warned = problem(404, "path_not_found", f"b1 has no /root/2/a; b; {_NTFS_NOTE}")
+    backups(api, problem(409, "helper_failed", ESCAPE), warned, MISSING, {"entry": entry()})
+    command = ("backup", "files", "--vm", "web-1", "/root/2/a; b")
+
+    assert (cli.run(*command, "-o", "name"), cli.stdout) == (0, "b3\n")
+    assert cli.stderr.splitlines() == ["b0: unknown: �[2J", f"b1: missing: {_NTFS_NOTE}"]
+    assert cli.run(*command) == 0
+    assert f"missing   {_NTFS_NOTE}\n" in cli.stdout
+
+
 @pytest.mark.parametrize(
     ("answers", "status", "text"),
     [
         ((), 3, "has no backups"),
         ((MISSING, MISSING), 3, "the nearest directory is /root/2"),
         ((MISSING, problem(409, "helper_failed")), 1, "1 of 2 backups could not be read"),
+        ((problem(401, "unauthenticated"), MISSING), 5, "log in again"),
+        ((problem(403, "forbidden"), MISSING), 5, "ask an administrator"),
+        ((problem(422, "validation", "no '..'"), MISSING), 1, "error: no '..'"),
+        ((problem(409, "upgrade_unfinished"), MISSING), 4, "novacron cluster status"),
     ],
 )
 def test_a_file_in_no_backup_is_an_error(
@@ -225,6 +242,28 @@ def test_ctrl_c_or_a_race_leaves_no_download(
     monkeypatch.setattr(file_download, "read_file", disturbed)
 
     assert (cli.run("backup", "get", "b1", "/root/2/f"), written(here)) == (status, left)
+
+
+@pytest.mark.parametrize("number", [errno.EPERM, errno.ENOTSUP])
+@pytest.mark.parametrize(("status", "left"), [(0, b"new"), (1, b"theirs")])
+def test_a_download_needs_no_hard_links(
+    cli: Cli,
+    api: FakeApi,
+    here: Path,
+    monkeypatch: pytest.MonkeyPatch,
+    number: int,
+    status: int,
+    left: bytes,
+) -> None:
+    def refuse(file: Path, _: Path) -> None:
+        if status:
+            file.write_bytes(b"theirs")
+        raise OSError(number, os.strerror(number))
+
+    offer(api, b"new")
+    monkeypatch.setattr(Path, "hardlink_to", refuse)
+
+    assert (cli.run("backup", "get", "b1", "/root/2/f"), written(here)) == (status, {"f": left})
 
 
 def test_zeros_become_holes(cli: Cli, api: FakeApi, here: Path) -> None:
