@@ -13,6 +13,8 @@ import pytest
 from playwright.sync_api import Locator, Page, Route, expect
 
 from agent.simulated.file_helpers import SAMPLES
+from controlplane.features.backup_files.services.files import _NTFS_NOTE
+from sdk.replicas import DISKS_IDLE_TIMEOUT_S
 from shared.records.identity import Role
 from standalone.simulated import VAULT
 from tests.console.accessibility import barriers
@@ -29,6 +31,11 @@ MARKUP = "<img src=x> `novacron vm ls`  &amp; \\xff"
 NAMES = (MARKUP, "long" * 60)
 DIRECTORY = "/root/2"
 PASSWORD = "a long password 1"
+RECORD_LIMITS = """() => {
+  const timeout = AbortSignal.timeout.bind(AbortSignal);
+  window.limits = [];
+  AbortSignal.timeout = (ms) => (window.limits.push(ms), timeout(ms));
+}"""
 
 
 class Helper:
@@ -124,15 +131,17 @@ def test_other_backups_tell_a_missing_file_from_a_failure(
     page = open_page(sights, "/backups")
     helper, dialog = Helper(page), browse(page)
     helper.answer()
+    page.evaluate(RECORD_LIMITS)
     go(dialog, "root/2/a")
     helper.refuse(404, "path_not_found", "the nearest directory is /root/2")
+    assert DISKS_IDLE_TIMEOUT_S * 1000 in page.evaluate("() => window.limits")
     expect(dialog.get_by_role("alert")).to_contain_text("the nearest directory is /root/2")
     rows = dialog.get_by_role("region", name="Other backups").locator("tbody tr")
 
     press(dialog, "Other backups")
-    helper.refuse(404, "path_not_found")
+    helper.refuse(404, "path_not_found", f"the nearest directory is /root/2; {_NTFS_NOTE}")
     helper.refuse(404, "not_found", "it was deleted")
-    expect(rows).to_contain_text(["missing", "unknown: it was deleted"])
+    expect(rows).to_contain_text([f"missing; {_NTFS_NOTE}", "unknown: it was deleted"])
 
     press(dialog, "Other backups")
     assert helper.answer(entry=entry("a")) == {"path": "/root/2/a", "limit": "1"}

@@ -32,6 +32,7 @@ import { signal } from "../../vendor/ui.js";
  * @property {Query} [query]
  * @property {string} [tenant] instead of the chosen one
  * @property {boolean} [isSlow] the answer may take a minute, and is asked for only once
+ * @property {number} [slowLimitMs] instead of that minute
  * @property {AbortSignal} [signal]
  */
 /**
@@ -212,7 +213,8 @@ export async function read(path, options = {}) {
   for (let attempt = 1; ; attempt++) {
     try {
       const response = await withinLimit(() => {
-        const limit = AbortSignal.timeout(options.isSlow ? SLOW_READ_LIMIT_MS : READ_LIMIT_MS);
+        const { isSlow, slowLimitMs = SLOW_READ_LIMIT_MS } = options;
+        const limit = AbortSignal.timeout(isSlow ? slowLimitMs : READ_LIMIT_MS);
         return answeredOnce(address(path, options.query), {
           headers: sent,
           signal: options.signal ? AbortSignal.any([options.signal, limit]) : limit,

@@ -11,13 +11,15 @@ import { Band, ProblemBand } from "../../parts/page.js";
 
 /** Longer than a node may take to start a helper. */
 const START_LIMIT_MS = 360_000;
+/** As in the SDK: a file system's first request waits for the replay of its journal. */
+const SLOW = { isSlow: true, slowLimitMs: 330_000 };
 
 /** @param {BackupView} backup */
 export const ownerOf = (backup) => (tenant.value === "*" ? tenantOf(backup) : tenant.value);
 
 /** @param {BackupView} backup @param {Query} query @param {AbortSignal} signal */
 export async function listFiles(backup, query, signal) {
-  const options = { query, tenant: ownerOf(backup), isSlow: true, signal };
+  const options = { query, tenant: ownerOf(backup), ...SLOW, signal };
   for (const end = performance.now() + START_LIMIT_MS; ; await pause(1000, signal)) {
     try {
       return (await read(`/backups/${segment(backup.id)}/files`, options)).data;

@@ -115,10 +115,7 @@ function OtherBackups({ backup, path, go }) {
     for (const each of (await read("/backups", options)).data.items) {
       const cells = await listFiles(each, { path, limit: 1 }, signal).then(
         ({ entry }) => (entry ? [sizeOf(entry), fullTime(entry.modified_at)] : ["", ""]),
-        (error) => [
-          error.code === "path_not_found" ? "missing" : h("bdi", null, `unknown: ${error.message}`),
-          "",
-        ],
+        (error) => [h("bdi", null, finding(error)), ""],
       );
       signal.throwIfAborted();
       const name = opener(fullTime(each.at), () => go(path, each));
@@ -139,6 +136,12 @@ function OtherBackups({ backup, path, go }) {
     table("Other backups", ["Backup", "Target", "Size", "Modified"], rows),
     status,
   ];
+}
+
+/** On NTFS, the API may append a warning. @param {{code?: string, message: string}} error */
+function finding({ code, message }) {
+  if (code !== "path_not_found") return `unknown: ${message}`;
+  return `missing${/; the guest was not quiesced.*/.exec(message)?.[0] ?? ""}`;
 }
 
 /** @param {BackupFileSystemView} system @param {Go} go */
