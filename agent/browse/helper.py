@@ -33,6 +33,7 @@ DETAIL_CHARS_MAX = 300
 
 _CRASHED = "the helper has crashed: a file system in the backup may be damaged"
 _IO_ERROR = "the helper could not read the backup from its vault"
+_BUSY = frames.json_frame(frames.END, {"code": frames.BUSY})
 
 
 class _End(msgspec.Struct):
@@ -85,16 +86,12 @@ class Helper:
             await asyncio.gather(*self._requests, return_exceptions=True)
 
     def ask(self, order: AskHelper) -> None:
-        """Begin to answer a request. Raises StateConflict past the limits."""
-        if order.is_download and sum(self._requests.values()) >= DOWNLOADS_MAX:
-            raise StateConflict(
-                f"{DOWNLOADS_MAX} downloads from this backup are in progress, the maximum: wait "
-                "for one to finish, or download their directory"
-            )
+        """Begin to answer a request. Raises StateConflict if too many wait; a replica retries."""
         if len(self._requests) >= REQUESTS_MAX:
             raise StateConflict(f"{REQUESTS_MAX} requests wait for this backup: try again later")
-        task = asyncio.create_task(self._answer(order))
-        self._requests[task], self._reserved_until_s = order.is_download, 0.0
+        is_refused = order.is_download and sum(self._requests.values()) >= DOWNLOADS_MAX
+        task = asyncio.create_task(self._answer(order, is_refused=is_refused))
+        self._requests[task], self._reserved_until_s = order.is_download and not is_refused, 0.0
         task.add_done_callback(self._forget)
 
     def _idle_left_s(self) -> float:
@@ -106,7 +103,7 @@ class Helper:
         if not task.cancelled() and (error := task.exception()) and not self._failure.done():
             self._failure.set_result(str(error))
 
-    async def _answer(self, order: AskHelper) -> None:
+    async def _answer(self, order: AskHelper, *, is_refused: bool) -> None:
         """Raises HypervisorError if the helper is of no further use."""
         try:
             channel = await self._dial(order.address)
@@ -114,6 +111,10 @@ class Helper:
             return
         try:
             await channel.send(ConsoleHello(token=order.token))
+            if is_refused:
+                await channel.send(ConsoleData(data=_BUSY))
+                await _await_end(channel)
+                return
             port = await self._free.get()
             await port.write(order.request + b"\n")
             if (await _forward(port, channel)).code == frames.IO_ERROR:
@@ -134,13 +135,8 @@ async def _forward(port: ConsoleEnd, channel: ConsoleChannel) -> _End:
         # gRPC drops unsent data when a stream ends, so the replica ends it.
         await asyncio.Event().wait()
 
-    async def await_end() -> None:
-        while True:
-            async with asyncio.timeout(IDLE_TIMEOUT_S):
-                await channel.receive()
-
     with contextlib.suppress(Disconnected, TimeoutError):
-        await until_one_ends(send(), await_end())
+        await until_one_ends(send(), _await_end(channel))
     if decoder.has_ended:
         return decoder.end
     await port.write(frames.CANCEL)
@@ -149,6 +145,14 @@ async def _forward(port: ConsoleEnd, channel: ConsoleChannel) -> _End:
             return await _read_answer(port, decoder, _drop)
     except TimeoutError:
         raise HypervisorError("the helper has ignored a cancellation") from None
+
+
+async def _await_end(channel: ConsoleChannel) -> None:
+    """Return once a replica has ended its stream, or is silent."""
+    with contextlib.suppress(Disconnected, TimeoutError):
+        while True:
+            async with asyncio.timeout(IDLE_TIMEOUT_S):
+                await channel.receive()
 
 
 async def _read_answer(

@@ -19,6 +19,8 @@ PAYLOAD_BYTES_MAX = 256 * 1024
 EXTENTS_MAX = 4096
 # The codes of an END that reports a failure. After IO_ERROR, a helper is of no further use.
 NOT_FOUND, UNREADABLE, IO_ERROR = "not_found", "unreadable", "io_error"
+# The agent's own answer to a download past its limit.
+BUSY = "busy"
 
 _HEAD = struct.Struct(">cI")
 

@@ -11,7 +11,7 @@ import re
 import threading
 from pathlib import Path
 
-from agent.browse.guest.files import MOUNT_PREFIX, Failure, FileSystem
+from agent.browse.guest.files import LVM, MOUNT_PREFIX, Failure, FileSystem
 from agent.browse.guest.system import KernelLog, load_modules, run
 from shared.backup_files import frames
 
@@ -25,7 +25,6 @@ _SETTINGS = {
     "/sys/module/dm_snapshot/parameters/snapshot_cow_threshold": 64,
 }
 READ_AHEAD_KIB = 2048
-LVM = "LVM2_member"
 _LOOP_SET_FD, _LOOP_CTL_GET_FREE = 0x4C00, 0x4C82
 _BTRFS_DEVID_OFFSET = 0x100C9
 
@@ -63,10 +62,14 @@ class Disks:
         self._btrfs: dict[str, FileSystem] = {}
         # A VM may have a disk and its copy, whose devices LVM and Btrfs would confuse.
         self._identities: set[tuple[str, bytes]] = set()
+        self._physical_volumes: dict[str, list[str]] = {}
         self._mounted: dict[FileSystem, bytes] = {}
         for disk, name, size in _map_partitions():
             self._add(FileSystem(disk, name, size), f"/dev/mapper/part{disk}p{name}")
-        if members := {self._devices[it][0]: it for it in self.file_systems if it.kind == LVM}:
+        members = {self._devices[it][0]: it for it in self.file_systems if it.kind == LVM}
+        for device in _import_copies(self._physical_volumes):
+            members.pop(device).reason = "it is a copy of an LVM member that cannot be imported"
+        if members:
             self._add_logical_volumes(members)
         self.file_systems.sort(key=lambda it: it.disk)
         for device in Path("/sys/block").glob("dm-*"):
@@ -111,8 +114,8 @@ class Disks:
         identity = uuid, _btrfs_number(device) if found.kind == "btrfs" else b""
         is_copy = identity in self._identities
         self._identities.add(identity)
-        if found.kind == LVM and is_copy:
-            run("lvm", "vgimportclone", device)
+        if found.kind == LVM:
+            self._physical_volumes.setdefault(uuid, []).append(device)
         elif found.kind == "btrfs" and is_copy:
             found.reason = "it is a copy of another Btrfs device in this backup"
         elif found.kind == "btrfs" and (first := self._btrfs.setdefault(uuid, found)) is not found:
@@ -147,6 +150,27 @@ class Disks:
                     self.file_systems.append(found)
 
 
+def _import_copies(devices: dict[str, list[str]]) -> list[str]:
+    """Give each copy of a volume group new UUIDs. ``devices`` are by their present ones.
+
+    Remove and return those for which that fails, since LVM would refuse their originals too.
+    """
+    if all(len(same) == 1 for same in devices.values()):
+        return []
+    originals = ",".join(same[0] for same in devices.values())
+    groups = {row[0]: row[1] for row in _report("pvs", "pv_uuid,vg_uuid", f"--devices={originals}")}
+    copies: dict[tuple[str, int], list[str]] = {}
+    for uuid, same in devices.items():
+        for number, device in enumerate(same[1:]):
+            copies.setdefault((groups.get(uuid, uuid), number), []).append(device)
+    removed = []
+    for members in copies.values():
+        if run("lvm", "vgimportclone", *members)[0]:
+            run("dmsetup", "remove", *members)
+            removed += members
+    return removed
+
+
 def _adopt_groups(devices: list[str]) -> dict[str, str]:
     """Make volume groups usable that have a system ID, or another's name. Return each device's."""
     rows = _report("pvs", "pv_name,vg_uuid,vg_name,vg_systemid")
@@ -164,9 +188,9 @@ def _adopt_groups(devices: list[str]) -> dict[str, str]:
     return {device: group for device, group, *_ in rows}
 
 
-def _report(command: str, fields: str) -> list[list[str]]:
+def _report(command: str, fields: str, *scope: str) -> list[list[str]]:
     options = ("--foreign", "--noheadings", "--separator=|", "--units=b", "--nosuffix", "-o")
-    lines = run("lvm", command, *options, fields)[1].splitlines()
+    lines = run("lvm", command, *scope, *options, fields)[1].splitlines()
     rows = (line.strip().split("|") for line in lines)
     return [row for row in rows if len(row) == len(fields.split(","))]
 

@@ -27,6 +27,12 @@ _NO_SUCH_NAME = (errno.ENOENT, errno.ENOTDIR, errno.ENAMETOOLONG, errno.EILSEQ, 
 # Followed by the type and a number.
 MOUNT_PREFIX = "/mnt/"
 _NTFS_PREFIX = f"{MOUNT_PREFIX}ntfs".encode()
+_BTRFS_PREFIX = f"{MOUNT_PREFIX}btrfs".encode()
+_SUBVOLUME_INODE = 256
+_ROOT_NAMES = b"etc", b"usr", b"bin"
+LVM = "LVM2_member"
+# By blkid's type: what may have file systems inside.
+_CONTAINERS = (LVM, "crypto_LUKS", "BitLocker", "linux_raid_member")
 # An alias of a Windows app, which has no content.
 _APP_TAG = b"0x8000001b"
 
@@ -102,7 +108,7 @@ class Files:
         if len(place) < 2:
             return
         if not found:
-            raise Failure(frames.NOT_FOUND, found=1)
+            raise self._absence(*place)
         if found[0].reason:
             raise Failure(frames.UNREADABLE, found[0].reason)
         file = _resolve(self._mount(found[0]), [name.encode("latin-1") for name in path[2:]])
@@ -119,6 +125,18 @@ class Files:
             for name in listed[1][first : first + limit]:
                 yield _entry(child := b"%s/%s" % (file, name), os.lstat(child), 1)
 
+    def _absence(self, disk: str, name: str) -> Failure:
+        """An unknown whole disk may have a damaged partition table. A container has no partition
+        of its disk's table.
+        """
+        for it in self._file_systems:
+            is_whole = it.name == "0"
+            may_hide = it.kind in _CONTAINERS and (is_whole or not name.isdecimal())
+            if str(it.disk) == disk and it.reason and (may_hide or (is_whole and not it.kind)):
+                place = "this disk" if is_whole else f"this disk's volume {it.name}"
+                return Failure(frames.UNREADABLE, f"{place} may have it, but {it.reason}")
+        return Failure(frames.NOT_FOUND, found=1)
+
 
 def _resolve(root: bytes, names: list[bytes]) -> bytes:
     """Return a file's path without symbolic links, which never lead out of their file system.
@@ -129,8 +147,11 @@ def _resolve(root: bytes, names: list[bytes]) -> bytes:
     for position, name in enumerate(names):
         if (found := _follow(root, here, name)) is None:
             link = b"/".join((root, *here, name))
-            if position == len(names) - 1 and os.path.islink(link):
-                return link
+            if os.path.islink(link):
+                if position == len(names) - 1:
+                    return link
+                detail = b"%s is a symbolic link to %s, which cannot be followed in its file system"
+                raise Failure(frames.UNREADABLE, (detail % (name, _target(link))).decode("latin-1"))
             is_directory = os.path.isdir(b"/".join((root, *here)))
             raise Failure(frames.NOT_FOUND, found=position + (2 if is_directory else 1))
         here = found
@@ -147,6 +168,10 @@ def _follow(root: bytes, start: list[bytes], name: bytes) -> list[bytes] | None:
         try:
             is_link = stat.S_ISLNK(os.lstat(path).st_mode)
         except OSError as error:
+            # ntfs-3g reports each failed lookup so, also one in a damaged directory.
+            is_doubtful = error.errno == errno.ENOENT and root.startswith(_NTFS_PREFIX)
+            if is_doubtful and name in _names(path.rpartition(b"/")[0]):
+                raise OSError(errno.EIO, "the file system is damaged", path) from error
             if error.errno in _NO_SUCH_NAME:
                 return None
             raise
@@ -156,9 +181,23 @@ def _follow(root: bytes, start: list[bytes], name: bytes) -> list[bytes] | None:
         if (links := links + 1) > LINKS_MAX:
             return None
         target = _target(path)
-        here = [] if target.startswith(b"/") else here
+        if target.startswith(b"/"):
+            if (top := _guest_root(root, here)) is None:
+                return None
+            here = top
         left += reversed(target.split(b"/"))
     return here
+
+
+def _guest_root(root: bytes, here: list[bytes]) -> list[bytes] | None:
+    """Return where an absolute link in ``here`` begins, or None if that is another file system."""
+    top = list(here) if root.startswith(_BTRFS_PREFIX) else []
+    while top and os.lstat(b"/".join((root, *top))).st_ino != _SUBVOLUME_INODE:
+        top.pop()
+    if root.startswith(_NTFS_PREFIX):
+        return top
+    etc, *programs = (os.path.lexists(b"/".join((root, *top, it))) for it in _ROOT_NAMES)
+    return top if etc and any(programs) else None
 
 
 def _target(link: bytes, *, is_read: bool = True) -> bytes:

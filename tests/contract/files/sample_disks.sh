@@ -70,6 +70,9 @@ common() {
     reparse /mnt/unclean/compact/file 170000801000000001000000020000000100000000000000 ''
     mkdir /mnt/unclean/junction
     reparse /mnt/unclean/junction 030000a02800000000001c001e000000 '\\??\\C:\\compact\0\0'
+    # The test tears the index of one directory, and the record of one file.
+    mkdir /mnt/unclean/index /mnt/unclean/record
+    touch /mnt/unclean/record/torn-record $(seq 20 | sed 's,^,/mnt/unclean/index/torn-index,')
     head -c 65536 /payload >/dev/vdb6
     lvm vgcreate -qq -s 1m my-vg /dev/vdb7 /dev/vdc
     volume -n wide -l 1 my-vg /dev/vdb7
@@ -91,11 +94,18 @@ common() {
         truncate -s 8000000 sparse
         case $name in ntfs) continue ;; esac
         echo latin >"$(printf 'caf\351\n')"
-        ln -s /tree/sub absolute
+        # On Btrfs, the root file system is the subvolume.
+        case $name in
+        btrfs) mkdir etc usr && ln -s /sub absolute ;;
+        *) mkdir ../etc ../usr && ln -s /tree/sub absolute ;;
+        esac
         ln -s ../../../../tree/sub/inner relative
         ln -s loop loop
         ln -s /bin/busybox dangling
     done
+    # A subvolume that is no root file system.
+    mkdir /mnt/btrfs/default/tree
+    ln -s /tree /mnt/btrfs/default/link
     sync
     for name in /mnt/*; do synced "${name#/mnt/}"; done
 }
@@ -164,9 +174,20 @@ unusual() {
     lvm vgcreate -qq -s 1m mirror /dev/vda11 /dev/vdb4
     volume -n lv --type raid1 -m 1 --nosync -L 8m mirror
     ext4 mirror /dev/mapper/mirror-lv
-    finish foreign cut md
+    lvm vgcreate -qq -s 1m both /dev/vda12 /dev/vda13
+    volume -n lv -L 16m both
+    ext4 both-copy /dev/mapper/both-lv
+    group half /dev/vda14 /dev/vda15
+    ext4 half /dev/mapper/half-lv
+    finish foreign cut md both-copy half
     lvm vgchange -qq -an foreign
     lvm vgchange -qq -y --systemid other-host foreign
+    # Both members of one group are copied, and one of the other's.
+    for number in 2 3 4; do
+        dd if=/dev/vda1$number of=/dev/vdc$number bs=1M iflag=direct status=none
+    done
+    attach both-original /dev/mapper/both-lv -t ext4
+    finish both-original
     cat /lvm-copy >/dev/vdb1
     cat /namesake >/dev/vdc1
     sync

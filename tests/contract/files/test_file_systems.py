@@ -55,6 +55,9 @@ UNUSUAL = {
     "0/foreign-old": ("ext4", "snapshot"),
     "0/partial-lv": ("ext4", "partial"),
     "0/mirror-lv": ("ext4", "mirror"),
+    "0/both-lv": ("ext4", "both-original"),
+    "2/both1-lv": ("ext4", "both-copy"),
+    "0/half-lv": ("ext4", "half"),
 }
 UNUSUAL_REFUSED = {
     "0/6": ("linux_raid_member", "software RAID"),
@@ -62,6 +65,7 @@ UNUSUAL_REFUSED = {
     "0/partial-cut": ("", "partial LV"),
     "1/3": ("btrfs", "copy of another Btrfs device"),
     "1/5": ("", "no known file system"),
+    "2/4": ("LVM2_member", "copy of an LVM member"),
 }
 UNICODE_NAME = "Grüße 日本.txt".encode().decode("latin-1")
 SPARSE = (bytes(3_000_000) + b"middle\n").ljust(8_000_000, b"\0")
@@ -94,6 +98,15 @@ def overwrite(disk: Path, offset: int, data: bytes) -> None:
         os.pwrite(file.fileno(), data, offset)
 
 
+def tear(disk: Path, magic: bytes, size: int, name: str) -> None:
+    """Spoil the sequence number in the last record of NTFS that has this name."""
+    with disk.open("rb") as file:
+        data = file.read(48 * MIB)
+    starts = (it.start() for it in re.finditer(magic, data))
+    *_, start = (it for it in starts if name.encode("utf-16-le") in data[it : it + size])
+    overwrite(disk, start + 510, b"\xee\xee")
+
+
 async def check_file_systems(client: Client, readable: dict, refused: dict) -> None:
     listed = (await client.list("")).file_systems
     kinds = {path: kind for path, (kind, _) in (readable | refused).items()}
@@ -119,16 +132,21 @@ async def check_tree(client: Client, path: str, kind: str) -> None:
     if not is_posix:
         return
     assert len(tree.contents["sparse"]) < MIB
-    assert {it["name"]: it["target"] for it in tree.entries if it["target"]} == LINKS
+    links = LINKS | ({"absolute": "/sub"} if kind == "btrfs" else {})
+    assert {it["name"]: it["target"] for it in tree.entries if it["target"]} == links
     for name in ("absolute/inner", "relative"):
         assert (await client.get(f"{path}/tree/{name}")).content() == b"inner\n"
     for name in ("loop", "dangling"):
         assert (await client.get(f"{path}/tree/{name}")).entries[0]["target"] == LINKS[name]
-        assert (await client.get(f"{path}/tree/{name}/x")).end["code"] == frames.NOT_FOUND
+        assert (
+            f"link to {LINKS[name]}," in (await client.get(f"{path}/tree/{name}/x")).end["detail"]
+        )
 
 
 async def test_synced_files_are_read_from_each_file_system_of_a_crashed_guest(libvirtd, tmp_path):
     disks = copies(sample_disks("common"), tmp_path)
+    tear(disks[1], b"INDX", 4 * KIB, "torn-index")
+    tear(disks[1], b"FILE", KIB, "torn-record")
     written = [disk.stat().st_mtime_ns for disk in disks]
     async with real_node(libvirtd, disks) as node, node.helper() as client:
         await check_file_systems(client, COMMON, COMMON_REFUSED)
@@ -137,6 +155,16 @@ async def test_synced_files_are_read_from_each_file_system_of_a_crashed_guest(li
                 await check_tree(client, path, kind)
         label = (await client.list("0/1")).file_systems["0/1"]["label"]
         assert label.encode("latin-1").decode() == "wurzel ä"
+        for path, code in (
+            ("0/3/default/link/sub", frames.UNREADABLE),
+            ("1/locked-root", frames.UNREADABLE),
+            ("1/9", frames.NOT_FOUND),
+            ("1/5/index/torn-index1", frames.UNREADABLE),
+            ("1/5/record/torn-record", frames.UNREADABLE),
+            ("1/5/record/missing", frames.NOT_FOUND),
+            ("1/5/synced/missing", frames.NOT_FOUND),
+        ):
+            assert (await client.list(path)).end.get("code") == code, path
 
         # A junction leads to a file that Windows has compressed, which must not pass for a link.
         assert (await client.list("1/5/junction")).names == ["file"]
@@ -192,6 +220,7 @@ async def test_damaged_disks_among_sixteen_give_errors_and_spare_the_others(libv
         assert "exceeds size of device" in (await client.list("1/0")).end["detail"]
         for path in ("2/0", "3/1", "3/2"):
             assert (await client.list(path)).end["detail"] == "it has no known file system"
+        assert (await client.list("2/1")).end["code"] == frames.UNREADABLE
         for number in range(4, 16):
             assert (await client.get(f"{number}/0/number")).content() == b"%d" % number
 

@@ -152,13 +152,22 @@ def test_a_page_of_long_names_ends_early_and_loses_none(site, monkeypatch):
     assert [it["items"] for it in pages] == [[item] for item in whole]
 
 
-def test_a_tenants_downloads_are_limited(site, monkeypatch, slow_file):
-    monkeypatch.setattr(files, "TENANT_DOWNLOADS_MAX", 1)
-    assert site.read(site.ada, ROUTES[1], FSTAB).is_success
+@pytest.mark.parametrize(
+    ("limit", "text"),
+    [
+        (f"{files.__name__}.TENANT_DOWNLOADS_MAX", "the tenant has 1 downloads"),
+        ("agent.browse.helper.DOWNLOADS_MAX", "or download their directory"),
+    ],
+    ids=["tenant", "backup"],
+)
+def test_downloads_are_limited(site, monkeypatch, slow_file, limit, text):
+    monkeypatch.setattr(limit, 1)
+    assert site.read(site.ada, "files", FSTAB).is_success
     url = f"/backups/{site.backup}/{ROUTES[1]}?path=/root/2/slow/file"
     with site.ada.stream("GET", url) as first:
         assert first.is_success
-        assert "1 downloads" in site.read(site.ada, ROUTES[1], FSTAB).json()["detail"]
+        second = site.read(site.ada, ROUTES[1], FSTAB)
+        assert (second.status_code, text in second.json()["detail"]) == (409, True)
     until(lambda: site.read(site.ada, ROUTES[1], FSTAB), lambda answer: answer.is_success)
 
 

@@ -33,6 +33,7 @@ from controlplane.services.operation_starts import check_capacity
 from shared.backup_files import frames
 from shared.backup_files.names import escaped, unescaped
 from shared.errors import (
+    Conflict,
     Disconnected,
     FieldError,
     Unauthenticated,
@@ -169,8 +170,7 @@ async def _connect(
     except (TimeoutError, Unavailable) as error:
         # Its text names nodes and replicas, which a tenant's members must not see.
         log.info("%s: the helper does not answer: %r", operation.id, error)
-        why = f"has ended, or is busy with {frames.PORTS - 1} downloads"
-        raise HelperStarting(f"the backup's helper {why}: repeat the request") from error
+        raise HelperStarting("the backup's helper does not answer: repeat the request") from error
 
 
 async def _stay_alive(stream: AgentStream) -> None:
@@ -193,6 +193,11 @@ def _check(end: End, wanted: Wanted) -> None:
     if end.code == frames.IO_ERROR:
         raise HelperFailed(
             f"{backup} could not be read from its vault: try again. If it is damaged, {REMEDY}"
+        )
+    if end.code == frames.BUSY:
+        raise Conflict(
+            f"{frames.PORTS - 1} downloads from {backup} are in progress, the maximum: wait for "
+            "one to finish, or download their directory"
         )
     if end.code:
         raise FilesUnreadable(f"cannot read {path} from {backup}: {as_text(end.detail)}")

@@ -27,6 +27,7 @@ LINKS = {
 @pytest.fixture
 def root(tmp_path: Path) -> Path:
     (root := tmp_path / "root").joinpath("etc").mkdir(parents=True)
+    (root / "usr").mkdir()
     (root / "etc/fstab").write_bytes(b"inside")
     (tmp_path / "secret").write_bytes(b"outside")
     own = {"host": tmp_path / "secret"}
@@ -67,11 +68,39 @@ def test_link_that_leads_nowhere_inside_is_itself_the_answer(root: Path, name: s
     assert answer[frames.DATA] == b""
 
 
+def test_absolute_link_is_followed_only_in_a_root_file_system(root: Path) -> None:
+    (root / "usr").rmdir()
+    assert [it["target"] for it in ask(files_in(root), "0/1/absolute")[frames.ENTRY]] == ["/etc"]
+    end = ask(files_in(root), "0/1/absolute/fstab")[frames.END]
+    assert (end["code"], "link to /etc," in end["detail"]) == (frames.UNREADABLE, True)
+    assert ask(files_in(root), "0/1/above")[frames.DATA] == b"inside"
+    (root / "bin").symlink_to("nowhere")
+    assert ask(files_in(root), "0/1/absolute/fstab")[frames.DATA] == b"inside"
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "unknown"),
+    [
+        *(("3", kind, ["0/vg-lv"]) for kind in ("LVM2_member", "crypto_LUKS", "BitLocker")),
+        *(("0", kind, ["0/vg-lv", "0/2"]) for kind in ("", "linux_raid_member")),
+        *((name, kind, []) for name, kind in (("3", ""), ("3", "swap"), ("0", "swap"))),
+    ],
+)
+def test_file_system_is_not_missing_if_a_refused_one_may_have_it(
+    name: str, kind: str, unknown: list[str]
+) -> None:
+    files = Files([FileSystem(0, name, 1, kind, reason="refused")], Mock(), Mock())
+    for path in ("0/vg-lv", "0/2", "1/vg-lv"):
+        end = ask(files, path)[frames.END]
+        expected = (frames.UNREADABLE, True) if path in unknown else (frames.NOT_FOUND, False)
+        assert (end["code"], "refused" in end["detail"]) == expected, path
+
+
 def test_tree_has_links_as_links(root: Path) -> None:
     answer = ask(files_in(root), "0/1")
     assert [(it["depth"], it["name"]) for it in answer[frames.ENTRY]] == [
         *((0, ""), (1, "above"), (1, "absolute"), (1, "etc"), (2, "chain"), (2, "fstab")),
-        *((1, name) for name in ("host", "loop", "outside")),
+        *((1, name) for name in ("host", "loop", "outside", "usr")),
     ]
     assert answer[frames.DATA] == b"inside"
 
@@ -83,7 +112,6 @@ def test_tree_has_links_as_links(root: Path) -> None:
         ("0/1/no/more", "0/1"),
         ("0/1/absolute/no", "0/1/absolute"),
         ("0/1/etc/fstab/no", "0/1/etc"),
-        ("0/1/loop/no", "0/1"),
         pytest.param("0/1/etc/" + "x" * 300, "0/1/etc", id="long name"),
     ],
 )

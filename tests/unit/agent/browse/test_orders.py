@@ -24,6 +24,7 @@ pytestmark = pytest.mark.virtual_clock
 
 DATA, END = frames.frame(frames.DATA, b"data"), frames.json_frame(frames.END, {})
 IO_ERROR = frames.json_frame(frames.END, {"code": frames.IO_ERROR})
+BUSY = frames.json_frame(frames.END, {"code": frames.BUSY})
 TOKENS = {"root": "a", "data": "b"}
 # Two relays open, and the guest starts; each takes a second, and as long to end.
 START_S = 3
@@ -61,7 +62,7 @@ class Replica:
 
     async def receive(self) -> ConsoleData:
         await asyncio.sleep(10**6 if self.is_silent else 1)
-        if self.data.endswith((END, IO_ERROR)):
+        if self.data.endswith((END, IO_ERROR, BUSY)):
             raise Disconnected("done")
         return ConsoleData(data=b"")
 
@@ -241,8 +242,10 @@ async def test_requests_are_limited_and_downloads_leave_a_port_for_listings() ->
     node = await Node().start()
     for _ in range(DOWNLOADS_MAX):
         await node.ask(DATA, Replica(), is_download=True)
-    with pytest.raises(StateConflict, match="downloads"):
-        await node.ask(END, None, is_download=True)
+    refused = await node.ask(END, Replica(), is_download=True)
+    await asyncio.sleep(0.5)
+    assert (refused.data, refused.is_closed) == (BUSY, False), "the replica ends the stream"
+    await asyncio.sleep(1)
     listings = [await node.ask(END, Replica()) for _ in range(REQUESTS_MAX - DOWNLOADS_MAX)]
     with pytest.raises(StateConflict, match="requests"):
         await node.ask(END, None)
