@@ -72,8 +72,8 @@ class Disks:
         if members:
             self._add_logical_volumes(members)
         self.file_systems.sort(key=lambda it: it.disk)
-        for device in Path("/sys/block").glob("dm-*"):
-            (device / "queue/read_ahead_kb").write_text(str(READ_AHEAD_KIB))
+        for mapping in Path("/sys/block").glob("dm-*"):
+            (mapping / "queue/read_ahead_kb").write_text(str(READ_AHEAD_KIB))
 
     def mount(self, found: FileSystem) -> bytes:
         """Implement ``mount`` of ``Files``."""
