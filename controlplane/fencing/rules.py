@@ -68,7 +68,8 @@ class MemberPlace(Struct, frozen=True):
 class MachineFacts(Struct, frozen=True, kw_only=True):
     """What else runs on the machine of a node: the replicas, etcd's members, the leader itself.
 
-    ``store_s`` is how long etcd took to answer.
+    ``store_s`` is how long etcd took to answer. etcd may use one of the ``other_addresses``. They
+    identify no replica, whose URL may be a virtual address that has moved since.
     """
 
     node: str
@@ -78,6 +79,11 @@ class MachineFacts(Struct, frozen=True, kw_only=True):
     replicas: tuple[ReplicaPlace, ...]
     members: tuple[MemberPlace, ...]
     store_s: float = 0.0
+    other_addresses: tuple[str, ...] = ()
+
+    def hosts(self, member: MemberPlace) -> bool:
+        own = (self.address, *self.other_addresses)
+        return any(same_machine(member.address, address) for address in own)
 
 
 class ProbeFacts(Struct, frozen=True, kw_only=True):
@@ -233,7 +239,7 @@ def _replica_there(facts: MachineFacts) -> str:
 
 def _member_there(facts: MachineFacts) -> str:
     for member in facts.members:
-        if member.answers and same_machine(member.address, facts.address):
+        if member.answers and facts.hosts(member):
             return f"an etcd member is responding on its machine{_so_it_lives(facts.node)}"
     return ""
 
@@ -247,7 +253,7 @@ def _so_it_lives(node: str) -> str:
 
 def _quorum(facts: MachineFacts) -> str:
     """Guard a machine with a member that only the other members may still reach."""
-    others = [member for member in facts.members if not same_machine(member.address, facts.address)]
+    others = [member for member in facts.members if not facts.hosts(member)]
     if len(others) == len(facts.members):
         return ""
     answering = sum(each.answers for each in others)

@@ -195,6 +195,7 @@ async def _machine_facts(context: StepContext, node: Node) -> MachineFacts:
         replicas=tuple(replica_place(replica) for replica in fencing.replicas()),
         members=tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint),
         store_s=store_s,
+        other_addresses=() if node.inventory is None else node.inventory.addresses,
     )
 
 

@@ -84,6 +84,9 @@ ON_THE_MACHINE: list[tuple[dict[str, Any], str, str]] = [
     ({"address": "192.0.2.2"}, "member_there", "an etcd member is responding"),
     ({"address": "192.0.2.1", "replicas": (), "members": ONE_DOWN}, "", ""),
     ({"address": "192.0.2.1", "replicas": (), "members": TWO_DOWN}, "quorum", "only 1 of 3"),
+    ({"other_addresses": ("192.0.2.2",)}, "member_there", "an etcd member is responding"),
+    ({"other_addresses": ("192.0.2.1",), "members": TWO_DOWN}, "quorum", "only 1 of 3"),
+    ({"other_addresses": ("192.0.2.1",), "members": ONE_DOWN}, "", ""),
     # Its loss changes nothing for etcd.
     ({"members": TWO_DOWN}, "", ""),
     ({"store_s": 1.0}, "slow_store", "etcd is responding slowly"),
