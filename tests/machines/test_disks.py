@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+import contextlib
+from pathlib import Path
+
 import pytest
 
 from shared.derived.vm_properties import change_of_file
+from tests.lab.own_network import network_of
+from tests.lab.radosgw import VAULT_KEY
+from tests.lab.state import anchor_program
 from tests.machines.cluster import BACKUP_TARGET, IMAGE, TWO_DISKS, Cluster, files_of
-from tests.machines.emulator import M1, M2, wait_for
+from tests.machines.emulator import CONTROL, M1, M2, wait_for
+from tests.machines.guests import IMAGE_MIB
+from tests.worlds.vault.bucket_server import bucket_server
 
 pytestmark = pytest.mark.machines
 
@@ -132,3 +140,22 @@ def test_backups_are_restored_in_full_and_at_once(cluster: Cluster) -> None:
         cluster.novacron(f"backup restore {backup} --name restored {option}")
         assert cluster.guest("restored").checksums() == checksums
         cluster.novacron("vm rm restored --yes")
+
+
+def test_vault_in_its_unit_copies_a_target_to_a_bucket(cluster: Cluster, tmp_path: Path) -> None:
+    target = f"{BACKUP_TARGET}-copied"
+    cluster.novacron(f"backup target create {target} /srv/backups/{target}")
+    cluster.create_guest("db", M1, TWO_DISKS)
+    cluster.novacron(f"backup run db --target {target}")
+    (tmp_path / "key").write_text("\n".join(VAULT_KEY))
+    with contextlib.ExitStack() as stack:
+        # Plain HTTP is accepted only on the vault's own loopback.
+        with network_of(cluster.slot.link.pid_of(anchor_program(CONTROL.name))):
+            server = stack.enter_context(bucket_server())
+        place = f"{server.place.url} --endpoint {server.place.endpoint}"
+
+        cluster.novacron(f"backup target copy {target} {place} --key-file {tmp_path}/key")
+
+        wait_for(lambda: "off-site" in cluster.novacron(f"backup ls --target {target}"), "the copy")
+        assert sum(found.size for found in server.bucket.objects("")) > IMAGE_MIB << 20
+        cluster.novacron(f"backup target copy {target} --stop")
