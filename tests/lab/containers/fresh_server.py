@@ -42,6 +42,8 @@ apt-get install --yes --download-only --install-recommends -o Dir::Cache::Archiv
 apt-get install --yes --download-only --no-install-recommends -o Dir::Cache::Archives=/mnt \\
     linux-image-cloud-amd64 busybox-static {" ".join(PACKAGES)}
 cd /mnt
+# Also those that the server has installed.
+apt-get -o APT::Sandbox::User=root download {" ".join(PACKAGES)}
 {INDEX_SCRIPT}
 """
 _FILES = {
