@@ -206,6 +206,8 @@ class Cluster(Operator):
         for machine in NODES:
             machine.wait_for_boot(link)
             wake(machine)
+            # A boot on a busy host may have given up on it.
+            machine.run("modprobe kvm_amd && udevadm trigger --settle --name-match=kvm")
             machine.run(f"mount -t nfs4 {NFS_SERVER.address}:{EXPORT} {SHARED_POOL}")
 
     def _update(self) -> None:
