@@ -31,7 +31,6 @@ from tests.sim.streams import leader
 from tests.sim.workloads.browsing.files import LARGE_FILE
 from tests.worlds.core.archived import TARGET
 from tests.worlds.sim.node_loss import lose
-from tests.worlds.sim.shutdowns import Site
 
 long = pytest.mark.long
 

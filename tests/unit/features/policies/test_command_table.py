@@ -46,7 +46,7 @@ NO_VM_CHANGE = """
     record_image_download
     prove_newest record_backup record_console record_refusals record_store_repair register_image
     recover_volume request_backup_export request_export begin_export_read end_export_read
-    store_captured_images note_full_replica
+    store_captured_images note_full_replica request_backup_files
     release_choice remove_cell remove_node remove_public_certificate remove_taint remove_vault
     renew_certificate renew_public_certificate renew_session replay_event_sink replay_webhook_events
     replay_webhook_since request_import_copy request_power_test request_selftest request_verify
