@@ -63,8 +63,8 @@ class Archive:
         holes = _as_sparse(info, entry) if info.size < entry.size else b""
         padding, self._padding = self._padding, -info.size % BLOCK
         # In a pax header, a name that is not UTF-8 needs a keyword that GNU tar warns about.
-        form = tarfile.PAX_FORMAT if holes else tarfile.GNU_FORMAT
-        return bytes(padding) + info.tobuf(form, "utf-8", "surrogateescape") + holes
+        header = info.tobuf(tarfile.PAX_FORMAT if holes else tarfile.GNU_FORMAT, "utf-8")
+        return bytes(padding) + header + holes
 
     def data(self, data: memoryview) -> Iterator[memoryview]:
         yield data
