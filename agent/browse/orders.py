@@ -114,10 +114,9 @@ class BrowseOrders:
                 finally:
                     job.is_ending = True
         except NovacronError as error:
-            fault = self._fault(order)
-            failure = HypervisorError(f"{error}: {fault}") if fault else error
-            log.warning("the helper of %s has failed: %s", order.work, failure)
-            job.problem = problem_of(failure)
+            # A relay's fault may have the vault's address, which a tenant's members must not see.
+            log.warning("the helper of %s has failed: %s %s", order.work, error, self._fault(order))
+            job.problem = problem_of(error)
         except Exception:
             log.exception("the helper of %s has failed unexpectedly", order.work)
             job.problem = problem("internal", "the helper has failed: see its agent's log")

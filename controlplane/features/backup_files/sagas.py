@@ -111,9 +111,12 @@ async def _start(context: StepContext) -> Outcome:
         tokens = (await _offer(context)).tokens
         helper = await _poll(context, tokens) if tokens else HelperState(stage=Stage.WAITING)
     except Unavailable as error:
-        if context.is_over_limit(ANSWER_LIMIT):
-            raise StepFailed(problem_of(error)) from error
-        return await poll_again(str(error))
+        if not context.is_over_limit(ANSWER_LIMIT):
+            return await poll_again(str(error))
+        # Its text names nodes and addresses, which a tenant's members must not see.
+        log.warning("%s: %s", context.operation.id, error)
+        why = "the vault or the helper's node is unavailable: the leader's log has the reason"
+        raise StepFailed(replace(problem_of(error), detail=why)) from error
     if helper.stage is Stage.WORKING:
         return Done(unchanged)
     if helper.stage in _GONE or context.is_over_limit(START_LIMIT):
@@ -284,9 +287,4 @@ async def _ask(context: StepContext, node_id: str, order: BrowseOrder) -> Helper
         domain_name="",
         payload=pack(order),
     )
-    try:
-        return unpack(await ask_agent(context, node_id, query), HelperState)
-    except Unavailable as error:
-        # Its text names the node, which a tenant's members must not see.
-        log.info("%s: %s", context.operation.id, error)
-        raise Unavailable("the helper's node does not answer") from error
+    return unpack(await ask_agent(context, node_id, query), HelperState)

@@ -275,3 +275,13 @@ async def test_idle_helper_ends_once_its_relay_has_failed() -> None:
     node = await Node().start()
     node.relay_fault = "the vault has gone"
     assert (await node.run(FIRST_REQUEST_S)).stage is Stage.DONE
+
+
+async def test_a_failure_does_not_pass_the_vaults_address_on() -> None:
+    node = Node()
+    node.greeting = frames.json_frame(frames.END, {"code": frames.IO_ERROR})
+    node.relay_fault = "192.0.2.5:8446 refuses the connection"
+    await node.start()
+    problem = (await node.run(1.0)).problem
+    assert problem is not None
+    assert problem.detail == "the helper could not read the backup from its vault"
