@@ -118,7 +118,7 @@ def test_only_operators_of_the_tenant_start_a_helper(site):
     viewer = site.member("vera", "viewer", tenant="red")
     other = site.member("otto", "operator", tenant="blue")
     for route in ROUTES:
-        answers = [site.read(each, route, FSTAB) for each in (site.client(), viewer, other)]
+        answers = [site.read(user, route, FSTAB) for user in (site.client(), viewer, other)]
         assert [answer.status_code for answer in answers] == [401, 403, 404]
         assert "vms:export" in answers[1].json()["detail"]
     assert site.read(other, ROUTES[1], FSTAB, tenant="red").status_code == 404

@@ -28,9 +28,11 @@ class HelperWitness:
 
     def archives(self) -> dict[str, Archive]:
         series = (
-            each for vault in self._cluster.vaults.at.values() for each in vault.archives.values()
+            stored
+            for vault in self._cluster.vaults.at.values()
+            for stored in vault.archives.values()
         )
-        return {backup: archive for each in series for backup, archive in each.items()}
+        return {backup: archive for stored in series for backup, archive in stored.items()}
 
     def running(self, operation_id: str = "") -> list[str]:
         """Return the node of each helper that really runs, or of an operation's."""
