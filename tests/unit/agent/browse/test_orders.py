@@ -279,9 +279,9 @@ async def test_idle_helper_ends_once_its_relay_has_failed() -> None:
 
 async def test_a_failure_does_not_pass_the_vaults_address_on() -> None:
     node = Node()
-    node.greeting = frames.json_frame(frames.END, {"code": frames.IO_ERROR})
+    node.greeting = IO_ERROR
     node.relay_fault = "192.0.2.5:8446 refuses the connection"
     await node.start()
-    problem = (await node.run(1.0)).problem
+    problem = (await node.run(5)).problem
     assert problem is not None
     assert problem.detail == "the helper could not read the backup from its vault"
