@@ -46,6 +46,9 @@ def _ethernet(port: Port) -> dict[str, Any]:
     if port.ovn is not None:
         # Only a virtio card tells the guest its MTU.
         found["mtu"] = port.ovn.mtu
+    if port.trunk is not None:
+        # No untagged request is answered, and the guest would wait for one at each boot.
+        return found | {"dhcp4": False, "dhcp6": False}
     if port.address is None:
         # A guest that asks for IPv6 where nothing answers waits for minutes at each boot, and with
         # NetworkManager has no IPv4 either. It receives router advertisements without asking.

@@ -18,6 +18,7 @@ from shared.derived.vm_properties import cd_images, names_volume
 from shared.errors import DiskElsewhere, FieldError
 from shared.model import VmSpec
 from shared.parts.attachments import Port
+from shared.text.trunks import normal_trunk
 
 # Keeps reports small, however many changes a domain has.
 DIFFERENCES_MAX = 16
@@ -219,12 +220,14 @@ def _replugged(
     for port in ports:
         mac = port.mac.lower()
         source = recorded_bridge(port) or defined.get(mac, "")
+        wanted = _place(source, port.vlan, normal_trunk(port.trunk))
         # A NIC on the detour is being reattached by NovaCron itself.
         for nic in (nic for nic in here.nics if nic.source != DETOUR_BRIDGE):
-            if nic.mac == mac and source and (nic.source, nic.vlan) != (source, port.vlan):
+            place = _place(nic.source, nic.vlan, nic.trunk)
+            if nic.mac == mac and source and place != wanted:
                 message = (
-                    f"another tool has moved its NIC {mac} to {_place(nic.source, nic.vlan)}: "
-                    f"the VM's next start connects it to {_place(source, port.vlan)} again"
+                    f"another tool has moved its NIC {mac} to {place}: "
+                    f"the VM's next start connects it to {wanted} again"
                 )
                 yield FieldError(mac, "nic_moved", message)
             elif nic.mac == mac and port.ovn is not None and nic.ovn_port != port.ovn.port:
@@ -253,8 +256,9 @@ def _security_devices(spec: VmSpec, *definitions: Definition) -> Iterator[FieldE
         yield FieldError("", "definition_edited", message)
 
 
-def _place(source: str, vlan: int | None) -> str:
-    return (source or "nothing") + ("" if vlan is None else f", VLAN {vlan}")
+def _place(source: str, vlan: int | None, trunk: str | None) -> str:
+    place = (source or "nothing") + ("" if vlan is None else f", VLAN {vlan}")
+    return place if trunk is None else f"{place}, trunk {trunk}"
 
 
 def _persistent_differences(

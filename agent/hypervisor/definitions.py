@@ -14,6 +14,7 @@ from msgspec import Struct
 from agent.hypervisor.disk_names import CEPH_SECRET_PREFIX, ceph_directory
 from shared.parts.attachments import PoolFile
 from shared.parts.live.changes import Link
+from shared.text.trunks import trunk_of
 
 # libvirt shows the requested feature, the firmware that it has chosen for it, or both.
 _SECURE_BOOT = (
@@ -47,12 +48,14 @@ class DefinedDisk(Struct, frozen=True, kw_only=True):
 class DefinedNic(Struct, frozen=True, kw_only=True):
     """``source`` is the bridge or network that the NIC is connected to, ``vlan`` its VLAN there.
 
-    ``ovn_port`` is the id that Open vSwitch is given for it.
+    ``ovn_port`` is the id that Open vSwitch is given for it. With a ``trunk`` of tags, ``vlan`` is
+    the native one.
     """
 
     mac: str
     source: str = ""
     vlan: int | None = None
+    trunk: str | None = None
     ovn_port: str = ""
     link: Link = "up"
 
@@ -162,10 +165,14 @@ def _disk(disk: etree._Element) -> DefinedDisk:
 def _nic(nic: etree._Element) -> DefinedNic:
     source = nic.find("source")
     names = () if source is None else (source.get(key) for key in ("bridge", "network", "dev"))
+    # libvirt writes the attribute for every trunk.
+    tags = [int(tag.get("id", "0")) for tag in nic.iterfind("vlan[@trunk='yes']/tag")]
+    untagged = _attribute(nic, "vlan/tag[@nativeMode]" if tags else "vlan/tag", "id")
     return DefinedNic(
         mac=_attribute(nic, "mac", "address").lower(),
         source=next((name for name in names if name), ""),
-        vlan=int(tag) if (tag := _attribute(nic, "vlan/tag", "id")) else None,
+        vlan=int(untagged) if untagged else None,
+        trunk=trunk_of(tags) or None,
         ovn_port=_attribute(nic, "virtualport[@type='openvswitch']/parameters", "interfaceid"),
         link=link_of(nic),
     )

@@ -46,7 +46,7 @@ def simulated_facts(
         configured_pools={name: f"/{name}" for name in sorted(pools)},
         disk_leases=True,
         networks=tuple(sorted(networks)),
-        bridges=(BridgeFacts(name="br0", vlans=True),),
+        bridges=(BridgeFacts(name="br0", vlans=True, trunks=True),),
         artefacts=tuple(sorted(artefacts)),
         machine_types=("pc-q35-7.2",),
         machine_type="pc-q35-7.2",

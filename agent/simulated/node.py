@@ -33,6 +33,7 @@ from shared.parts.firewall import NicFirewall
 from shared.parts.inventory import PoolFacts
 from shared.parts.ovn import OvnFacts
 from shared.parts.spec_parts import DEVICE
+from shared.text.trunks import normal_trunk
 from shared.text.units import GIB
 
 
@@ -382,6 +383,7 @@ def defined_nic(port: Port) -> DefinedNic:
         mac=port.mac.lower(),
         source=recorded_bridge(port),
         vlan=port.vlan,
+        trunk=normal_trunk(port.trunk),
         ovn_port="" if port.ovn is None else port.ovn.port,
     )
 

@@ -60,11 +60,14 @@ def own_or_common(records: Records, kind: type[R], reference: str, tenant: str) 
 def is_open_to(record: Record, tenant: str, share: Share | None) -> bool:
     """Return whether a tenant may use a record.
 
-    Overlay networks and private images are for their owner alone.
+    Overlay networks and private images are for their owner alone. A trunk bypasses the shares and
+    the anti-spoofing of the networks in its VLANs, so it is not open to all tenants by default.
     """
     owner = name_of(record)[1]
     if (owner and isinstance(record, Network)) or (isinstance(record, Image) and record.is_private):
         return owner == tenant
+    if share is None and isinstance(record, Network) and record.trunk is not None:
+        return tenant == DEFAULT_TENANT
     return may_use(tenant, owner, share)
 
 

@@ -14,7 +14,7 @@ from controlplane.scheduler.request import (
     SchedulerSettings,
 )
 from shared.model import Node, NodeState
-from shared.parts.attachments import UsedSubnet
+from shared.parts.attachments import BridgeFacts, UsedSubnet
 from shared.parts.inventory import CpuFacts, MigrationFacts, PoolFacts
 from shared.parts.node_faults import NodeFault
 from shared.parts.ovn import OvnFacts
@@ -72,7 +72,7 @@ class GroupCount(Struct, frozen=True, gc=False):
 class NodeView(Struct, frozen=True, kw_only=True):
     """One node. ``known`` is False for a node without a report of its resources.
 
-    ``bridges`` says for each whether it supports VLANs. ``cpus`` are the node's own;
+    ``bridges`` has each one's facts by its name. ``cpus`` are the node's own;
     ``vcpus_limit`` and ``memory_limit_mib`` are available to VMs, after overcommit and reserve.
     """
 
@@ -92,7 +92,7 @@ class NodeView(Struct, frozen=True, kw_only=True):
     allocated_vcpus: int = 0
     allocated_memory_mib: int = 0
     networks: frozenset[str] = frozenset()
-    bridges: dict[str, bool] = {}
+    bridges: dict[str, BridgeFacts] = {}
     subnets: tuple[UsedSubnet, ...] = ()
     artefacts: frozenset[str] = frozenset()
     tpm: bool = False
@@ -185,7 +185,7 @@ def empty_view(node: Node, settings: SchedulerSettings) -> NodeView:
         vcpus_limit=int(inventory.cpus * settings.cpu_overcommit),
         memory_limit_mib=int(usable_mib * settings.memory_overcommit),
         networks=frozenset(inventory.networks),
-        bridges={bridge.name: bridge.vlans for bridge in inventory.bridges},
+        bridges={bridge.name: bridge for bridge in inventory.bridges},
         subnets=tuple(subnet for subnet in inventory.subnets if subnet.active),
         artefacts=frozenset(inventory.artefacts),
         tpm=inventory.tpm,

@@ -37,8 +37,8 @@ from shared.text.names import Labels
 # A tenant and its group. With a node label as well: those VMs of the group that keep all others out
 # of their domain, the nodes with the same value of this label.
 GroupKey = tuple[str, ...]
-# Name of a bridge, and whether it must support VLANs.
-BridgeNeed = tuple[str, bool]
+# Name of a bridge, whether it must support VLANs, and whether trunks.
+BridgeNeed = tuple[str, bool, bool]
 # Name and subnet of a network that nodes create themselves.
 NatNeed = tuple[str, str]
 
@@ -310,7 +310,7 @@ def _network_needs(
     ovn_mtu = 0
     for port in ports:
         if port.bridge:
-            bridges.add((port.bridge, port.vlan is not None))
+            bridges.add((port.bridge, port.vlan is not None, port.trunk is not None))
         if port.nat is not None:
             nat_subnets.add((port.network, port.nat.subnet))
         if port.ovn is not None:

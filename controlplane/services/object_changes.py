@@ -187,6 +187,8 @@ class ObjectChanges:
     def _networks(self) -> Iterator[str]:
         if any(_shown_by_networks(*change) for change in self._changes(Node)):
             yield from self._state.networks
+        if any(self._changes(Network)):
+            yield from (key for key, stored in self._state.networks.items() if stored.record.trunk)
         for before, now in self._changes(Vm):
             for key in _set_of(_networks_of, before) ^ _set_of(_networks_of, now):
                 yield self._state.id_by_name(Network, key) or key

@@ -56,6 +56,7 @@ class NetworksResource(Resource):
         name: str,
         bridge: str | UnsetType | None = UNSET,
         vlan: int | UnsetType | None = UNSET,
+        trunk: str | UnsetType | None = UNSET,
         nat: bool | UnsetType = UNSET,
         subnet: str | UnsetType | None = UNSET,
         gateway: str | UnsetType | None = UNSET,
@@ -78,13 +79,15 @@ class NetworksResource(Resource):
         its own bridge, and translates addresses to the outside. With ``subnet``, NovaCron
         assigns addresses from ``first`` to ``last``, by default all but the gateway. Without
         it, guests get addresses by DHCP, and with ``dhcp6`` also by DHCPv6. ``guarded``: guests
-        cannot spoof addresses. ``overlay``: a private network of the tenant across all nodes
-        with OVN. It takes only ``subnet`` (IPv4; by default a free one), ``dns``, ``guarded``
-        and ``mtu`` (by default the largest that fits through the tunnels of all nodes), and a
-        ``router``. ``uplink``: an outside network, to which only routers attach, behind the
-        nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and
-        takes ``vlan`` and ``gateway`` (by default the subnet's first address). VMs behind its
-        routers cannot connect to the ``closed`` IPv4 subnets and addresses.
+        cannot spoof addresses. ``trunk``: the VLAN tags that guests send and receive on the
+        bridge, such as ``20,30-39``. Such a network is not guarded, has no subnet, and is for
+        the tenant ``default`` until it is shared. ``overlay``: a private network of the tenant
+        across all nodes with OVN. It takes only ``subnet`` (IPv4; by default a free one),
+        ``dns``, ``guarded`` and ``mtu`` (by default the largest that fits through the tunnels
+        of all nodes), and a ``router``. ``uplink``: an outside network, to which only routers
+        attach, behind the nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and
+        ``last``, and takes ``vlan`` and ``gateway`` (by default the subnet's first address).
+        VMs behind its routers cannot connect to the ``closed`` IPv4 subnets and addresses.
 
         ``POST /api/v1/networks``
         """
@@ -96,6 +99,7 @@ class NetworksResource(Resource):
                 "name": name,
                 "bridge": bridge,
                 "vlan": vlan,
+                "trunk": trunk,
                 "nat": nat,
                 "subnet": subnet,
                 "gateway": gateway,
@@ -119,6 +123,7 @@ class NetworksResource(Resource):
         name: str,
         bridge: str | UnsetType | None = UNSET,
         vlan: int | UnsetType | None = UNSET,
+        trunk: str | UnsetType | None = UNSET,
         nat: bool | UnsetType = UNSET,
         subnet: str | UnsetType | None = UNSET,
         gateway: str | UnsetType | None = UNSET,
@@ -141,13 +146,15 @@ class NetworksResource(Resource):
         its own bridge, and translates addresses to the outside. With ``subnet``, NovaCron
         assigns addresses from ``first`` to ``last``, by default all but the gateway. Without
         it, guests get addresses by DHCP, and with ``dhcp6`` also by DHCPv6. ``guarded``: guests
-        cannot spoof addresses. ``overlay``: a private network of the tenant across all nodes
-        with OVN. It takes only ``subnet`` (IPv4; by default a free one), ``dns``, ``guarded``
-        and ``mtu`` (by default the largest that fits through the tunnels of all nodes), and a
-        ``router``. ``uplink``: an outside network, to which only routers attach, behind the
-        nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and ``last``, and
-        takes ``vlan`` and ``gateway`` (by default the subnet's first address). VMs behind its
-        routers cannot connect to the ``closed`` IPv4 subnets and addresses.
+        cannot spoof addresses. ``trunk``: the VLAN tags that guests send and receive on the
+        bridge, such as ``20,30-39``. Such a network is not guarded, has no subnet, and is for
+        the tenant ``default`` until it is shared. ``overlay``: a private network of the tenant
+        across all nodes with OVN. It takes only ``subnet`` (IPv4; by default a free one),
+        ``dns``, ``guarded`` and ``mtu`` (by default the largest that fits through the tunnels
+        of all nodes), and a ``router``. ``uplink``: an outside network, to which only routers
+        attach, behind the nodes' uplink of this name. It needs ``subnet`` (IPv4), ``first`` and
+        ``last``, and takes ``vlan`` and ``gateway`` (by default the subnet's first address).
+        VMs behind its routers cannot connect to the ``closed`` IPv4 subnets and addresses.
 
         ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
 
@@ -161,6 +168,7 @@ class NetworksResource(Resource):
                 "name": name,
                 "bridge": bridge,
                 "vlan": vlan,
+                "trunk": trunk,
                 "nat": nat,
                 "subnet": subnet,
                 "gateway": gateway,

@@ -71,6 +71,7 @@ class PoolFacts(Struct, frozen=True):
 class BridgeFacts(Struct, frozen=True):
     name: str = ""
     vlans: bool = False
+    trunks: bool = False
 
 
 class KvmFinding(Struct, frozen=True):

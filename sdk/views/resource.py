@@ -99,6 +99,8 @@ class NetworkView(Struct, frozen=True):
     uplink: str | None = None
     router: str | None = None
     closed: tuple[str, ...] = ()
+    trunk: str | None = None
+    reaches: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
 
 

@@ -18,10 +18,14 @@ from shared.parts.ovn import OvnPort
 
 
 class BridgeFacts(Struct, frozen=True, kw_only=True, gc=False):
-    """A node's bridge; ``vlans``: its libvirt can connect a guest's NIC to a VLAN of it."""
+    """A node's bridge; ``vlans``: its libvirt can connect a guest's NIC to a VLAN of it.
+
+    ``trunks``: it can also limit a NIC to the tags of a trunk.
+    """
 
     name: str
     vlans: bool = False
+    trunks: bool = False
 
 
 class NatFacts(Struct, frozen=True, kw_only=True, gc=False):
@@ -69,13 +73,14 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     the network, and where there is ``nat`` or ``ovn``. ``address`` has its prefix length, such as
     ``10.0.4.17/24``; without one the guest gets its address from a server in that network, also by
     DHCPv6 if ``dhcp6`` is set. ``guarded``: the node drops packets from the NIC with another
-    sender's address (anti-spoofing).
+    sender's address (anti-spoofing). ``trunk``: only frames with these VLAN tags pass.
     """
 
     network: str
     mac: str
     bridge: str = ""
     vlan: int | None = None
+    trunk: str | None = None
     nat: NatFacts | None = None
     address: str | None = None
     gateway: str | None = None

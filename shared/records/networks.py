@@ -21,7 +21,8 @@ class Network(Record, frozen=True, kw_only=True):
     released: a VM gets one of them only if it asks for it.
 
     ``outside``: only routers attach to it, and they and floating IPs get its addresses. ``router``
-    is the id of an overlay network's router.
+    is the id of an overlay network's router. ``trunk``: the VLAN tags that its guests send and
+    receive, as the user has written them.
     """
 
     name: str
@@ -29,6 +30,7 @@ class Network(Record, frozen=True, kw_only=True):
     updated_at: datetime
     bridge: str = ""
     vlan: int | None = None
+    trunk: str | None = None
     nat: bool = False
     subnet: str | None = None
     gateway: str | None = None

@@ -1,8 +1,9 @@
-"""Tests that a guest gets its network back after its bridge was created again."""
+"""Tests VLANs and trunks on a bridge, also after it was created again under their guests."""
 
 from __future__ import annotations
 
 import json
+import re
 from typing import Any
 
 import pytest
@@ -10,6 +11,7 @@ import pytest
 from controlplane.cli.core.client import path_of
 from tests.machines.cluster import Cluster
 from tests.machines.emulator import M1, wait_for
+from tests.machines.guests import Guest, tiny_guest
 
 pytestmark = pytest.mark.machines
 
@@ -24,6 +26,31 @@ CREATE_BRIDGE = (
     f"bridge vlan add dev cable vid {VLAN} pvid untagged; ip link set {BRIDGE} up"
 )
 FILTER_VLANS = f"ip link set {BRIDGE} type bridge vlan_filtering 1"
+# Broadcasts a frame with each tag (0 for none) from the client, and prints those that reach a tap.
+# The last one must arrive. 0x88b5 is the type for local experiments, and 3 means all types.
+SEND_TAGS = """
+import os, socket, sys
+tap, *tags = sys.argv[1:]
+listener = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+listener.bind((tap, 3))
+listener.settimeout(60)
+os.setns(os.open("/run/netns/client", os.O_RDONLY))
+sender = socket.socket(socket.AF_PACKET, socket.SOCK_RAW)
+sender.bind(("eth0", 0))
+for tag in map(int, tags):
+    header = "ffffffffffff 020000000002" + (f" 8100 {tag:04x}" if tag else "")
+    sender.send(bytes.fromhex(f"{header} 88b5") + (b"probe %d" % tag).ljust(64))
+arrived = []
+while tags[-1] not in arrived:
+    arrived += listener.recv(2048).partition(b"probe ")[2].decode().split()
+print(*arrived)
+"""
+
+
+@pytest.fixture(autouse=True)
+def _needs_libvirt_11(pytestconfig: pytest.Config) -> None:
+    if pytestconfig.getoption("debian") < 13:
+        pytest.skip("libvirt 9 cannot set VLAN tags on a Linux bridge")
 
 
 def test_tap_returns_to_a_recreated_bridge_with_its_vlan_and_filter(cluster: Cluster) -> None:
@@ -61,6 +88,44 @@ def test_tap_returns_to_a_recreated_bridge_with_its_vlan_and_filter(cluster: Clu
     assert [line for line in guest.domain_xml().splitlines() if line not in xml] == [
         "      <link state='up'/>"
     ]
+    M1.run(f"ip netns delete client; ip link delete {BRIDGE}")
+
+
+def test_trunk_passes_only_its_tags(cluster: Cluster) -> None:
+    """The tiny guest has no VLAN driver, so frames are read at its taps, and it need not boot."""
+    create_bridge = f"{CREATE_BRIDGE}; bridge vlan add dev cable vid 1 pvid untagged; "
+    create_bridge += f"bridge vlan add dev cable vid 20-40; {FILTER_VLANS}"
+    M1.run(f"{CREATE_CLIENT}; {create_bridge}")
+    trunks = {"fw": ("20,30-39", [20, *range(30, 40)]), "single": ("20", [20])}
+    for name, (trunk, _) in trunks.items():
+        cluster.novacron(f"network create {name} --bridge {BRIDGE} --trunk {trunk} --unguarded")
+        cluster.defer(f"network rm {name} --yes")
+
+    def has_trunks() -> bool:
+        return any(
+            bridge.trunks for bridge in cluster.inventory(M1).bridges if bridge.name == BRIDGE
+        )
+
+    wait_for(has_trunks, "the bridge in the inventory")
+    # Only this node has the bridge.
+    cluster.novacron(f"vm create router {tiny_guest()} --nic fw --nic single")
+    guest = Guest(M1, cluster.wait_for_phase("router", "Running"))
+
+    def assert_only_its_tags_pass() -> None:
+        taps = re.findall(r"<target dev='(vnet\d+)'", guest.domain_xml())
+        for tap, (_, tags) in zip(taps, trunks.values(), strict=True):
+            # Without flags: no tag is removed, and none is given to untagged frames.
+            (port,) = json.loads(M1.run(f"bridge -json vlan show dev {tap}"))
+            assert port["vlans"] == [{"vlan": tag} for tag in tags]
+            arrived = M1.run(f"taskset 1 python3 - {tap} 0 1 21 29 30 39 40 20", SEND_TAGS)
+            assert arrived.split() == [str(tag) for tag in (30, 39, 20) if tag in tags]
+
+    assert_only_its_tags_pass()
+    M1.run(f"ip link delete {BRIDGE}; {create_bridge}")
+    wait_for(lambda: guest.domain_xml().count("<link state='up'/>") == 2, "the reattached taps")
+    assert_only_its_tags_pass()
+    wait_for(lambda: "vms" in findings(cluster), "the VM to be in its desired state")
+    assert "another tool" not in str(cluster.api.vm("router").status)
     M1.run(f"ip netns delete client; ip link delete {BRIDGE}")
 
 

@@ -27,6 +27,7 @@ from agent.libvirt.xml.nwfilter import BY_MAC, FILTERS, filter_xml
 from shared.errors import HypervisorError
 from shared.parts.attachments import BridgeFacts, NatFacts, Port, bare_address, clashing
 from shared.parts.ovn import INTEGRATION_BRIDGE
+from shared.text.trunks import DEFAULT_VLAN
 
 # libvirt supports VLANs on Linux bridges from this release on (libvirt's news of 11.0.0).
 VLANS_SINCE = 11_000_000
@@ -39,7 +40,11 @@ def read_bridges(connection: libvirt.virConnect, settings: LibvirtSettings) -> l
     """Return the node's bridges, sorted, except those that libvirt or the agent creates."""
     able = connection.getLibVersion() >= VLANS_SINCE
     return [
-        BridgeFacts(name=path.parent.name, vlans=able and filters_vlans(path))
+        BridgeFacts(
+            name=path.parent.name,
+            vlans=able and not vlan_fault(path.parent, is_trunk=False),
+            trunks=able and not vlan_fault(path.parent, is_trunk=True),
+        )
         for path in sorted(settings.network_dir.glob("*/bridge"))
         if not path.parent.name.startswith(("virbr", NAT_BRIDGE))
     ]
@@ -89,6 +94,10 @@ class NodeNetworks:
         bridge = port.bridge or self._settings.networks.get(port.network, "")
         if not bridge or not (self._settings.network_dir / bridge / "bridge").is_dir():
             raise HypervisorError(f"this node has no bridge for network {port.network!r}")
+        # libvirt sets the tags on any bridge, without an error.
+        device, is_trunk = self._settings.network_dir / bridge, port.trunk is not None
+        if (is_trunk or port.vlan is not None) and (fault := vlan_fault(device, is_trunk=is_trunk)):
+            raise HypervisorError(f"this node cannot connect network {port.network!r}: {fault}")
         return bridge
 
     def is_stopped(self, bridge: str) -> bool:
@@ -289,10 +298,15 @@ def _nat_xml(name: str, bridge: str, nat: NatFacts) -> str:
     return str(etree.tostring(root, encoding="unicode"))
 
 
-def filters_vlans(bridge: Path) -> bool:
+def vlan_fault(bridge: Path, *, is_trunk: bool) -> str:
+    """Return why a bridge would not limit a tap to its VLANs; empty if it does."""
     with contextlib.suppress(OSError):
-        return (bridge / "vlan_filtering").read_text().strip() == "1"
-    return False
+        if (bridge / "bridge/vlan_filtering").read_text().strip() == "1":
+            # libvirt takes a tap out of VLAN 1, whichever one the bridge has put it in.
+            default = int((bridge / "bridge/default_pvid").read_text()) if is_trunk else 0
+            leak = f"bridge {bridge.name} adds its default VLAN {default} to every trunk"
+            return leak if default > DEFAULT_VLAN else ""
+    return f"bridge {bridge.name} does not filter VLANs"
 
 
 def _is_same(known: str, wanted: str) -> bool:

@@ -24,7 +24,7 @@ from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import ConnectionPool
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import check_generation, find_domain
-from agent.libvirt.node.networks import NodeNetworks, filters_vlans
+from agent.libvirt.node.networks import NodeNetworks, vlan_fault
 from agent.libvirt.node.tap_repair import read_detours, reattach
 from shared.errors import HypervisorError
 from shared.parts.attachments import Port
@@ -45,6 +45,7 @@ class Tap(Struct, frozen=True, kw_only=True):
     name: str
     bridge: str
     has_vlan: bool = False
+    is_trunk: bool = False
     unfinished: bool = False
 
 
@@ -152,8 +153,8 @@ def fault_of(devices: Path, tap: Tap) -> str:
         return f"bridge {tap.bridge} does not exist"
     if not _is_up(bridge):
         return f"bridge {tap.bridge} is down"
-    if tap.has_vlan and not filters_vlans(bridge / "bridge"):
-        return f"bridge {tap.bridge} does not filter VLANs"
+    if tap.has_vlan and (fault := vlan_fault(bridge, is_trunk=tap.is_trunk)):
+        return fault
     if not _is_up(device):
         return f"its tap {tap.name} is {'down' if device.exists() else 'missing'}"
     try:
@@ -186,6 +187,7 @@ def _taps_in(root: etree._Element, detours: dict[str, dict[str, str]]) -> Iterat
                 name=target.get("dev", ""),
                 bridge=bridge,
                 has_vlan=interface.find("vlan") is not None,
+                is_trunk=interface.find("vlan[@trunk='yes']") is not None,
                 unfinished=address in detours,
             )
 

@@ -36,6 +36,7 @@ from shared.errors import HypervisorError
 from shared.parts.cpu_models import LEVELS, PASSTHROUGH, QEMU64
 from shared.parts.spec_parts import Firmware, IoLimits, Watchdog
 from shared.parts.virtualization import KVM
+from shared.text.trunks import tags_of
 from shared.text.units import MIB
 
 if TYPE_CHECKING:
@@ -461,6 +462,12 @@ def nic_element(definition: DomainDefinition, index: int, bridge: str) -> etree.
     etree.SubElement(interface, "source", bridge=bridge)
     if port.vlan is not None:
         etree.SubElement(etree.SubElement(interface, "vlan"), "tag", id=str(port.vlan))
+    if port.trunk is not None:
+        # Without the attribute, a single tag would be removed from the frames. No tag is native,
+        # so the bridge drops untagged frames.
+        trunk = etree.SubElement(interface, "vlan", trunk="yes")
+        for tag in sorted(tags_of(port.trunk)):
+            etree.SubElement(trunk, "tag", id=str(tag))
     etree.SubElement(interface, "model", type=nic_model(spec))
     if nic_model(spec) == "virtio" and spec.vcpus > 1:
         etree.SubElement(interface, "driver", queues=str(min(spec.vcpus, _NIC_QUEUES_MAX)))

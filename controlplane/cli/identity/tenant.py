@@ -239,7 +239,8 @@ def share(
     """Show or change which tenants may use an object.
 
     By default, all tenants may use networks, pools, nodes and flavors, and the images and templates
-    of the tenant 'default'. Other images and templates are private to their tenant.
+    of the tenant 'default'. Other images and templates are private to their tenant, and VLAN trunks
+    are for 'default' alone.
     """
     if bool(tenants) + with_none + reset > 1:
         raise click.UsageError("--with, --with-none and --reset are mutually exclusive")

@@ -34,6 +34,7 @@ def network() -> None:
 
 
 @example("Use VLAN 20 on the nodes' bridge br0", "prod --bridge br0 --vlan 20")
+@example("Pass tagged VLANs to a firewall VM", "fw --bridge br0 --trunk 20,30-39 --unguarded")
 @example("Create an overlay network behind a router", "app --router edge")
 @example(
     "Offer outside addresses to routers",
@@ -55,6 +56,12 @@ def network() -> None:
 @_closed_option
 @click.option("--bridge", help="Use the bridge of this name on every node that has it.")
 @click.option("--vlan", type=int, help="VLAN ID on the bridge or uplink.")
+@click.option(
+    "--trunk",
+    metavar="TAGS",
+    help="Pass only these VLANs of the bridge to guests, tagged, such as 20,30-39; needs "
+    "--unguarded.",
+)
 @click.option(
     "--nat",
     is_flag=True,
@@ -105,10 +112,16 @@ def create_network(
     with changes.naming_fields(body, guarded="--unguarded"):
         answer = invocation.client.post(path_of("networks"), body)
     show_created(output, answer, NetworkView, _summary)
+    if output.form is Format.TABLE and given["trunk"] is not None:
+        invocation.terminal.tell(
+            "its guests can use any address in these VLANs, so only the tenant 'default' can use "
+            f"it until you run: novacron tenant share network {name} --with TENANT"
+        )
     needs_bridge = not overlay and given["uplink"] is None
     if output.form is Format.TABLE and needs_bridge and not answer.decode(NetworkView).nodes:
+        needs = " with libvirt 11, VLAN-aware" if given["vlan"] or given["trunk"] else ""
         remedy = (
-            "create this bridge on a node"
+            f"create this bridge on a node{needs}"
             if given["bridge"]
             else "set its bridge in the agents' configuration, or create it with --bridge or --nat"
         )
@@ -181,6 +194,7 @@ def _fields(seen: NetworkView) -> list[tuple[str, str]]:
         ("Name", seen.name),
         ("Id", seen.id),
         ("Type", _where(seen)),
+        *([("Reaches", ", ".join(seen.reaches))] if seen.reaches else []),
         ("Subnet", seen.subnet or out.NOTHING),
         ("Gateway", seen.gateway or out.NOTHING),
         ("Name servers", ", ".join(seen.dns) or out.NOTHING),
@@ -197,7 +211,8 @@ def _fields(seen: NetworkView) -> list[tuple[str, str]]:
 def _summary(created: NetworkView) -> str:
     addresses = f", {created.first} to {created.last}" if created.first else ""
     closed = f"; closed: {', '.join(created.closed)}" if created.closed else ""
-    return f"{_where(created)}{addresses}{closed}"
+    reaches = f"; reaches {', '.join(created.reaches)}" if created.reaches else ""
+    return f"{_where(created)}{addresses}{closed}{reaches}"
 
 
 def _where(seen: NetworkView) -> str:
@@ -205,6 +220,8 @@ def _where(seen: NetworkView) -> str:
         return f"overlay, router {seen.router}" if seen.router else "overlay"
     if seen.nat:
         return "NAT on each node"
+    if seen.trunk:
+        return f"bridge {seen.bridge}, trunk {seen.trunk}"
     vlan = f", VLAN {seen.vlan}" if seen.vlan is not None else ""
     if seen.uplink:
         return f"outside, uplink {seen.uplink}{vlan}"

@@ -69,6 +69,8 @@ class NicRecovery:
         subnet = subnet_of(port)
         if network is None:
             option = f" --subnet {subnet}" if subnet else ""
+            if port.trunk is not None:
+                option = f" --bridge {port.bridge} --trunk {port.trunk} --unguarded"
             self._obstacles.append(
                 f"its network {port.network!r} is missing: create it again with the same options "
                 f"(novacron network create {port.network}{option})"

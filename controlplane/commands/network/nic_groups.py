@@ -39,11 +39,18 @@ def rules_of(
 
 
 def group_faults(
-    records: Records, tenant: str, nic: NicSpec, pointer: str, *, is_overlay: bool
+    records: Records, tenant: str, nic: NicSpec, pointer: str, *, is_overlay: bool, is_trunk: bool
 ) -> Iterator[FieldError]:
     """Yield a fault for each group that a NIC cannot have."""
     if nic.unfiltered and nic.groups:
         yield FieldError(f"{pointer}/unfiltered", "not_allowed", "cannot be combined with groups")
+    if is_trunk and nic.groups:
+        message = (
+            f"network {nic.network!r} is a trunk, and security groups drop all tagged frames: "
+            "filter in the guest, or use a network for each VLAN"
+        )
+        yield FieldError(f"{pointer}/groups", "not_allowed", message)
+        return
     for index, name in enumerate(nic.groups):
         group, at = group_named(records, tenant, name), f"{pointer}/groups/{index}"
         rules = _DEFAULT_INBOUND if group is None else (*group.inbound, *group.outbound)

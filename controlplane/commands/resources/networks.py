@@ -10,10 +10,12 @@ from msgspec.structs import replace
 from controlplane.commands.network.routing import outside_users, ranges_overlap
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, REVIEW_LEVEL, require_level
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.records.networks import Network
 from shared.records.vm_groups import GroupVersion, VmGroup
+
+TRUNKS = "VLAN trunks"
 
 
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
@@ -29,6 +31,8 @@ class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
         require_level(transaction, IMAGES_LEVEL, "networks")
         if self.network.dhcp6:
             require_level(transaction, HARDWARE_LEVEL, "a network with DHCPv6")
+        if self.network.trunk is not None:
+            require_level(transaction, REVIEW_LEVEL, TRUNKS)
         if faults := tuple(reserved_range_faults(transaction.outside_networks(), self.network)):
             raise ValidationFailed(faults)
         return make_named(transaction, self.network, self.by)

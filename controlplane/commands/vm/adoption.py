@@ -323,7 +323,7 @@ def _vm_of(
 def _port(networks: Iterable[Network], nic: ForeignNic) -> Port | None:
     """Return the port of a NIC; None when no network has its bridge."""
     for network in networks:
-        if network.bridge == nic.bridge and network.vlan is None:
+        if network.bridge == nic.bridge and network.vlan is None and network.trunk is None:
             return Port(network=network.name, mac=nic.mac, bridge=nic.bridge)
         if network.nat and network.name == nic.network:
             return Port(network=network.name, mac=nic.mac, nat=nat_of(network))

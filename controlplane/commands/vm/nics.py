@@ -140,8 +140,8 @@ class SetNicGroups(Struct, frozen=True, kw_only=True, tag="set_nic_groups"):
         index = nic_index(vm, self.nic)
         port = ports_of(vm.id, vm.spec, vm.ports)[index]
         nic = replace(vm.spec.nics[index], groups=self.groups, unfiltered=self.unfiltered)
-        is_overlay = port.ovn is not None
-        if faults := tuple(group_faults(transaction, vm.tenant, nic, "", is_overlay=is_overlay)):
+        kind = {"is_overlay": port.ovn is not None, "is_trunk": port.trunk is not None}
+        if faults := tuple(group_faults(transaction, vm.tenant, nic, "", **kind)):
             raise ValidationFailed(faults)
         nic = with_default_group(transaction, vm.tenant, nic, port, self.by)
         if nic != vm.spec.nics[index]:

@@ -123,7 +123,8 @@ def port_of(
         # The network is restricted to other tenants, so it must appear not to exist.
         faults.append(unknown_network(nic.network, f"{pointer}/network"))
     is_overlay = network is not None and network.ovn is not None
-    faults += group_faults(library, tenant, nic, pointer, is_overlay=is_overlay)
+    is_trunk = network is not None and network.trunk is not None
+    faults += group_faults(library, tenant, nic, pointer, is_overlay=is_overlay, is_trunk=is_trunk)
     if network is not None and network.outside is not None:
         message = (
             f"only routers attach to network {network.name!r}: connect the VM to an overlay "
@@ -163,6 +164,7 @@ def port_of(
         mac=mac,
         bridge=network.bridge,
         vlan=network.vlan,
+        trunk=network.trunk,
         nat=nat_of(network),
         address=address,
         gateway=network.gateway if address else None,

@@ -20,12 +20,19 @@ def networks(request: PlacementRequest, node: NodeView, context: PlacementContex
 def bridges(request: PlacementRequest, node: NodeView, context: PlacementContext) -> Reason | None:
     if not node.known:
         return None
-    missing = [name for name, _ in request.bridges if name not in node.bridges]
+    missing = sorted({name for name, _, _ in request.bridges} - node.bridges.keys())
     if missing:
         return Reason(ReasonCode.MISSING_NETWORK, f"the node has no {listed('bridge', missing)}")
-    plain = [name for name, vlans in request.bridges if vlans and not node.bridges[name]]
+    plain = [name for name, vlan, _ in request.bridges if vlan and not node.bridges[name].vlans]
     if plain:
         message = f"the node's {listed('bridge', plain)} cannot connect guests to a VLAN"
+        return Reason(ReasonCode.MISSING_NETWORK, message)
+    plain = [name for name, _, trunk in request.bridges if trunk and not node.bridges[name].trunks]
+    if plain:
+        message = (
+            f"the node's {listed('bridge', plain)} cannot connect guests to a trunk, which needs "
+            "libvirt 11, and a VLAN-aware bridge whose default VLAN is 1 or none"
+        )
         return Reason(ReasonCode.MISSING_NETWORK, message)
     return None
 

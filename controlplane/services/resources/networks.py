@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.network.routing import ROUTERS, unknown_router
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.networks import (
+    TRUNKS,
     CreateNetwork,
     DeleteNetwork,
     reserved_range_faults,
@@ -46,6 +47,7 @@ from controlplane.services.resources.named_resources import (
     own_vms,
 )
 from controlplane.services.resources.outside_networks import closed_faults, outside_command
+from controlplane.services.resources.trunks import reached_networks, trunk_faults
 from controlplane.services.schemas.networks import (
     NetworkList,
     NetworkPatch,
@@ -91,6 +93,8 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
         require_level(context.state, TOPOLOGY_LEVEL, ROUTERS)
     if new.closed:
         require_level(context.state, REVIEW_LEVEL, CLOSED_SUBNETS)
+    if new.trunk is not None:
+        require_level(context.state, REVIEW_LEVEL, TRUNKS)
     if new.overlay:
         require_level(context.state, STORAGE_LEVEL, OVERLAY_NETWORKS)
         network_id = await context.execute(_overlay(context, principal, new))
@@ -166,6 +170,8 @@ def _check_dns(principal: Principal, network: Network, servers: tuple[str, ...])
     faults = list(_dns_faults(servers, is_overlay=network.ovn is not None))
     if network.outside is not None and servers:
         faults.append(FieldError("/dns", "not_allowed", "an outside network has no guests"))
+    if network.trunk is not None and servers:
+        faults.append(FieldError("/dns", "not_allowed", "a trunk assigns no addresses"))
     if faults:
         raise ValidationFailed(tuple(faults))
 
@@ -201,7 +207,7 @@ def _overlay(context: Context, principal: Principal, new: NewNetwork) -> CreateO
 
 
 def _overlay_faults(new: NewNetwork) -> Iterator[FieldError]:
-    for name in ("bridge", "vlan", "nat", "dhcp6", "uplink", "closed"):
+    for name in ("bridge", "vlan", "trunk", "nat", "dhcp6", "uplink", "closed"):
         if getattr(new, name):
             yield FieldError(f"/{name}", "not_allowed", "cannot be combined with overlay")
     for name in ("gateway", "first", "last"):
@@ -260,6 +266,7 @@ def _checked(context: Context, new: NewNetwork) -> Network:
         updated_at=now,
         bridge=new.bridge or "",
         vlan=new.vlan,
+        trunk=new.trunk,
         nat=new.nat,
         subnet=text,
         gateway=addresses.get("gateway"),
@@ -290,6 +297,7 @@ def _kind(new: NewNetwork) -> Iterator[FieldError]:
     if new.dhcp6 and (new.nat or new.subnet is not None):
         message = "cannot be combined with nat or a subnet: NovaCron assigns those addresses itself"
         yield FieldError("/dhcp6", "not_allowed", message)
+    yield from trunk_faults(new)
     yield from _dns_faults(new.dns, is_overlay=False)
 
 
@@ -413,6 +421,8 @@ def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
         uplink=None if network.outside is None else network.outside.uplink,
         closed=() if network.outside is None else network.outside.closed,
         router=None if router is None else router.name,
+        trunk=network.trunk,
+        reaches=tuple(sorted(reached_networks(state, network))),
     )
 
 
@@ -421,7 +431,7 @@ def _narrowed(context: Context, principal: Principal, view: NetworkView) -> Netw
     if principal.sees_cell:
         return view
     vm_ids = context.state.vm_ids_in_network(view.id if view.overlay else view.name)
-    return replace(view, vms=own_vms(context.state, principal, vm_ids), nodes=())
+    return replace(view, vms=own_vms(context.state, principal, vm_ids), nodes=(), reaches=())
 
 
 def _nodes(state: ClusterState, network: Network) -> Iterator[str]:
@@ -429,15 +439,16 @@ def _nodes(state: ClusterState, network: Network) -> Iterator[str]:
         inventory = versioned.record.inventory
         if inventory is None:
             continue
-        bridges = {bridge.name: bridge.vlans for bridge in inventory.bridges}
         if network.ovn is not None:
             there = inventory.ovn is not None and inventory.ovn.mtu >= network.ovn.mtu
         elif network.outside is not None:
             uplinks = () if inventory.ovn is None else inventory.ovn.uplinks
             there = any(uplink.name == network.outside.uplink for uplink in uplinks)
         elif network.bridge:
-            there = bridges.get(network.bridge, False) or (
-                network.vlan is None and network.bridge in bridges
+            there = any(
+                (bridge.vlans or network.vlan is None) and (bridge.trunks or network.trunk is None)
+                for bridge in inventory.bridges
+                if bridge.name == network.bridge
             )
         else:
             there = network.nat or network.name in inventory.networks

@@ -26,7 +26,7 @@ def outside_command(
     """Return the command for a new outside network. Raises ValidationFailed."""
     nodes = [stored.record for stored in context.state.nodes.values()]
     faults = [*name_faults(new.name), *uplink_faults(nodes, uplink), *closed_faults(new.closed)]
-    for name in ("bridge", "nat", "dhcp6", "dns", "mtu", "router"):
+    for name in ("bridge", "trunk", "nat", "dhcp6", "dns", "mtu", "router"):
         if getattr(new, name):
             faults.append(FieldError(f"/{name}", "not_allowed", "cannot be combined with uplink"))
     for name in ("subnet", "first", "last"):

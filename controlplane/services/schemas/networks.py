@@ -16,6 +16,8 @@ DnsServers = Annotated[tuple[AddressText, ...], Meta(max_length=3)]
 # Each becomes a flow for each router on its gateways.
 CLOSED_MAX = 64
 ClosedSubnets = Annotated[tuple[AddressText, ...], Meta(max_length=CLOSED_MAX)]
+# Each NIC's record has a copy. Enough for 200 single tags; a range takes the space of two.
+TRUNK_LENGTH_MAX = 1000
 
 
 class NewNetwork(Struct, frozen=True, kw_only=True):
@@ -26,6 +28,9 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     addresses to the outside. With ``subnet``, NovaCron assigns addresses from ``first`` to
     ``last``, by default all but the gateway. Without it, guests get addresses by DHCP, and with
     ``dhcp6`` also by DHCPv6. ``guarded``: guests cannot spoof addresses.
+
+    ``trunk``: the VLAN tags that guests send and receive on the bridge, such as ``20,30-39``. Such
+    a network is not guarded, has no subnet, and is for the tenant ``default`` until it is shared.
 
     ``overlay``: a private network of the tenant across all nodes with OVN. It takes only ``subnet``
     (IPv4; by default a free one), ``dns``, ``guarded`` and ``mtu`` (by default the largest that
@@ -40,6 +45,7 @@ class NewNetwork(Struct, frozen=True, kw_only=True):
     name: Name
     bridge: Annotated[str, Meta(max_length=15, pattern=r"^[A-Za-z0-9._-]+$")] | None = None
     vlan: Annotated[int, Meta(ge=1, le=4094)] | None = None
+    trunk: Annotated[str, Meta(min_length=1, max_length=TRUNK_LENGTH_MAX)] | None = None
     nat: bool = False
     subnet: AddressText | None = None
     gateway: AddressText | None = None
@@ -69,7 +75,8 @@ class NetworkPatch(Struct, frozen=True, kw_only=True):
 class NetworkView(Struct, frozen=True, kw_only=True):
     """``vms`` counts the VMs with a NIC in the network; ``nodes`` are the names of the nodes that
     have it. Only an ``overlay`` network has a ``tenant``, an ``mtu`` and a ``router``, and only
-    an outside network an ``uplink`` and ``closed`` subnets.
+    an outside network an ``uplink`` and ``closed`` subnets. ``reaches`` names the other networks
+    in the VLANs of a ``trunk``, for callers with cluster-wide access.
 
     In the dry run of a deletion, ``notes`` name the deleted VMs that it affects.
     """
@@ -96,6 +103,8 @@ class NetworkView(Struct, frozen=True, kw_only=True):
     uplink: str | None = None
     router: str | None = None
     closed: tuple[str, ...] = ()
+    trunk: str | None = None
+    reaches: tuple[str, ...] = ()
     notes: tuple[str, ...] = ()
 
 

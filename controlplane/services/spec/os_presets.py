@@ -51,7 +51,8 @@ def setup_nics(state: ClusterState, tenant: str) -> tuple[NicSpec, ...]:
     The setup of Windows 11 Home and Pro does not finish without a network.
     """
     names = {stored.record.name for stored in state.networks.values()}
-    found = [name for name in names if usable(state, Network, name, tenant)]
+    networks = (usable(state, Network, name, tenant) for name in names)
+    found = [network.name for network in networks if network and network.trunk is None]
     return (NicSpec(network=found[0]),) if len(found) == 1 else ()
 
 

@@ -1,4 +1,4 @@
-"""Adds two VLANs, overlay networks for each tenant, and a shop behind a router and a balancer."""
+"""Adds VLANs, a trunk, overlay networks of tenants, and a shop behind a router and a balancer."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ async def _create(builder: Builder) -> None:
             subnet=f"10.0.{vlan}.0/24",
             gateway=f"10.0.{vlan}.1",
         )
+    await builder.post("/networks", name="firewall", bridge="br0", trunk="10,20", guarded=False)
     addresses = {"subnet": "203.0.113.0/24", "first": "203.0.113.10", "last": "203.0.113.99"}
     await builder.post("/networks", name="public", uplink="wan", **addresses)
     await builder.post("/routers", name="edge", outside="public")

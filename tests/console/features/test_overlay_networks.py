@@ -138,6 +138,15 @@ def test_administrator_has_all_kinds_and_learns_how_to_install_ovn(
     add(form)
     expect(page.get_by_role("row").filter(has_text="lab")).to_contain_text("bridge br0, VLAN 7")
 
+    page.get_by_role("button", name="Add network").click()
+    for label, value in (("Name", "fw"), ("Bridge", "br0"), ("Trunk", "7, 30-39")):
+        form.get_by_label(label, exact=True).fill(value)
+    form.get_by_label("Prevent address spoofing").uncheck()
+    add(form)
+    expect(page.get_by_role("row").filter(has_text="trunk")).to_contain_text(
+        "7,30-39 (reaches lab)"
+    )
+
 
 @pytest.mark.long
 def test_links_lead_to_one_of_two_networks_with_the_same_name(

@@ -31,6 +31,7 @@ network:
   - {name: inner, overlay: true, subnet: 10.7.0.0/24, router: edge}
   - {name: lan, bridge: br0, vlan: 10, subnet: 10.0.10.0/24, gateway: 10.0.10.1, dns: [10.0.10.1]}
   - {name: six, bridge: br0, vlan: 11, subnet: "fd00:0:0:0::/64"}
+  - {name: fw, bridge: br0, trunk: "30-39,10", guarded: false}
   - {name: behind, nat: true}
   - {name: public, uplink: wan, subnet: 203.0.113.0/24, first: 203.0.113.10, last: 203.0.113.99}
 router: [{name: edge, outside: public}]

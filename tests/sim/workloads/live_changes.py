@@ -31,6 +31,7 @@ from tests.sim.observers.replay import Replay
 
 NETWORK = NewNetwork(name="live", nat=True, subnet="10.47.0.0/26")
 NIC = NicSpec(network=NETWORK.name)
+TRUNK = NewNetwork(name="live-trunk", bridge="br0", trunk="31,20-30", guarded=False)
 NAMES = ("live-1", "live-2", "live-3")
 PAUSE_S = (0.0, 10.0)
 CRASH_SHARE = 0.2
@@ -46,6 +47,7 @@ async def change_guests(
     end_s, user = loop.time() + duration_s, _User(cluster, replay, f"{seed} at {loop.time():.0f}")
     user.client.outcomes = outcomes
     await user.ask("create network", NETWORKS.create, NETWORK)
+    await user.ask("create network", NETWORKS.create, TRUNK)
     while loop.time() < end_s:
         await user.act()
 
@@ -91,7 +93,12 @@ class _User:
             limit = SpecPatch(cpu_limit=rng.choice((0.0, 0.5, 1.5)))
             await self.ask("limit CPU", change_vm, vm.id, VmPatch(spec=limit))
         elif draw < 0.55 or not vm.ports:
-            await self.ask("add NIC", add_nic, vm.id, NIC)
+            await self.ask(
+                "add NIC",
+                add_nic,
+                vm.id,
+                NicSpec(network=TRUNK.name) if 0.45 < draw < 0.55 else NIC,
+            )
         elif draw < 0.75:
             await self._remove_nic(vm)
         else:

@@ -12,8 +12,12 @@ from collections.abc import Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
 
+import libvirt
 import pytest
+from lxml import etree
 
+from agent.hypervisor.network_names import DETOUR_BRIDGE
+from agent.libvirt.node import tap_repair
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.vm.state import node_of
@@ -24,8 +28,9 @@ from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
 from tests.lab.guests.guest_image import QUICK_BOOT
 from tests.lab.guests.obeying_guest import AGENT_LIMIT_S, CMDLINE, MEMORY_MIB, ObeyingGuest
-from tests.lab.layout import GUEST_SUBNET, LabError, replica_address
+from tests.lab.layout import GUEST_BRIDGE, GUEST_SUBNET, LabError, replica_address
 from tests.lab.link import wait_until
+from tests.lab.network import GUEST_UPLINK
 from tests.lab.nodes import entering
 from tests.lab.novacron import Novacron
 from tests.lab.outside_host import OUTSIDE_ADDRESS, outside_host
@@ -244,6 +249,56 @@ def migrate_with_connections(site: Site, times: int) -> Iterator[float]:
             shell.sendall(b"for fifo in /say-*; do echo >$fifo; done\n")
             assert [connection.recv(9) for connection in guest_first] == [b"\n"] * 4
             yield took_s
+
+
+def test_bridge_is_recreated_under_a_filtered_guest(monkeypatch: pytest.MonkeyPatch) -> None:
+    update, delete = tap_repair._update, f"ip link delete {GUEST_BRIDGE}"
+    create = f"ip link add {GUEST_BRIDGE} up type bridge; "
+    create += f"ip link set {GUEST_UPLINK} master {GUEST_BRIDGE}"
+
+    def leave_only(domain: libvirt.virDomain, nic: etree._Element, source, link: str) -> None:
+        if source["bridge"] != DETOUR_BRIDGE:
+            raise InterruptedError
+        update(domain, nic, source, link)
+
+    with new_site(1) as site:
+        site.filter_bridges("n1")
+        start_web(site, "web")
+        guest, novacron = site.guest("web"), Novacron(site.lab.state())
+        boot_id = guest.run("cat /proc/sys/kernel/random/boot_id")
+
+        def findings() -> str:
+            return str(site.api.client.get_as(dict, "/api/v1/findings"))
+
+        def assert_reconnected() -> None:
+            site.until_open(ECHO)
+            assert not site.is_open(CLOSED)
+            wait_until(lambda: "vm_not_connected" not in findings(), "its end", limit_s=LIMIT_S)
+            assert "another tool" not in novacron("vm", "show", "web")
+
+        assert_reconnected()
+        site.on_node("n1", "sh", "-ec", delete)
+        missing = f"bridge {GUEST_BRIDGE} does not exist"
+        wait_until(lambda: missing in findings(), "doctor to name the tap", limit_s=LIMIT_S)
+        assert "Running, network disconnected" in novacron("vm", "ls")
+        site.on_node("n1", "sh", "-ec", create)
+        assert_reconnected()
+
+        # The test does the first half of the repair, in place of an agent that then dies.
+        os.kill(site.lab.link.pid_of(agent_program("n1")), signal.SIGSTOP)
+        try:
+            site.on_node("n1", "sh", "-ec", f"{delete}; {create}")
+            monkeypatch.setattr(tap_repair, "_update", leave_only)
+            with closing(libvirt.open(guest.node.libvirt_uri)) as connection:
+                domain = connection.lookupByName(guest.domain)
+                with pytest.raises(InterruptedError):
+                    tap_repair.reattach(domain, site.api.vm("web").status.nics[0].mac)
+                assert f"<source bridge='{DETOUR_BRIDGE}'" in domain.XMLDesc()
+            assert not site.is_open(ECHO)
+        finally:
+            site.kill(agent_program("n1"))
+        assert_reconnected()
+        assert guest.run("cat /proc/sys/kernel/random/boot_id") == boot_id
 
 
 def test_connections_survive_migrations_and_guests_without_groups_lose_nothing() -> None:

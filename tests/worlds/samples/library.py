@@ -425,6 +425,7 @@ LIBRARY: tuple[Struct, ...] = (
         updated_at=AT,
         bridge="br0",
         vlan=20,
+        trunk="20,30-39",
         nat=True,
         subnet="10.0.4.0/24",
         gateway="10.0.4.1",

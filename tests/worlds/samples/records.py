@@ -93,7 +93,7 @@ INVENTORY = inventory.Inventory(
         ),
     ),
     networks=("lan",),
-    bridges=(attachments.BridgeFacts(name="br0", vlans=True),),
+    bridges=(attachments.BridgeFacts(name="br0", vlans=True, trunks=True),),
     artefacts=("tiny-initrd", "tiny-kernel"),
     machine_types=("pc-q35-7.2",),
     firmwares=(spec_parts.Firmware.UEFI,),

@@ -49,6 +49,7 @@ PORT = attachments.Port(
     mac="52:54:00:00:00:01",
     bridge="br0",
     vlan=20,
+    trunk="20,30-39",
     nat=attachments.NatFacts(subnet="10.0.4.0/24", gateway="10.0.4.1"),
     address="10.0.4.17/24",
     gateway="10.0.4.1",

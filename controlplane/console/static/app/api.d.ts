@@ -1266,10 +1266,14 @@ export interface BootSpec {
   order: BootDevice[];
 }
 
-/** A node's bridge; `vlans`: its libvirt can connect a guest's NIC to a VLAN of it. */
+/**
+ * A node's bridge; `vlans`: its libvirt can connect a guest's NIC to a VLAN of it. `trunks`: it
+ * can also limit a NIC to the tags of a trunk.
+ */
 export interface BridgeFacts {
   name: string;
   vlans: boolean;
+  trunks: boolean;
 }
 
 /** A VM whose placement violates a hard rule; `kept_by` says why no move can fix that. */
@@ -4721,7 +4725,8 @@ export interface NetworkPatchInput {
 /**
  * `vms` counts the VMs with a NIC in the network; `nodes` are the names of the nodes that have
  * it. Only an `overlay` network has a `tenant`, an `mtu` and a `router`, and only an outside
- * network an `uplink` and `closed` subnets. In the dry run of a deletion, `notes` name the
+ * network an `uplink` and `closed` subnets. `reaches` names the other networks in the VLANs of a
+ * `trunk`, for callers with cluster-wide access. In the dry run of a deletion, `notes` name the
  * deleted VMs that it affects.
  */
 export interface NetworkView {
@@ -4747,6 +4752,8 @@ export interface NetworkView {
   uplink: string | null;
   router: string | null;
   closed: string[];
+  trunk: string | null;
+  reaches: string[];
   notes: string[];
 }
 
@@ -5106,7 +5113,9 @@ export interface NewMaintenanceRunInput {
  * default each node's configuration names the bridge. `nat`: each node creates its own bridge,
  * and translates addresses to the outside. With `subnet`, NovaCron assigns addresses from
  * `first` to `last`, by default all but the gateway. Without it, guests get addresses by DHCP,
- * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot spoof addresses. `overlay`: a
+ * and with `dhcp6` also by DHCPv6. `guarded`: guests cannot spoof addresses. `trunk`: the VLAN
+ * tags that guests send and receive on the bridge, such as `20,30-39`. Such a network is not
+ * guarded, has no subnet, and is for the tenant `default` until it is shared. `overlay`: a
  * private network of the tenant across all nodes with OVN. It takes only `subnet` (IPv4; by
  * default a free one), `dns`, `guarded` and `mtu` (by default the largest that fits through the
  * tunnels of all nodes), and a `router`. `uplink`: an outside network, to which only routers
@@ -5118,6 +5127,7 @@ export interface NewNetworkInput {
   name: string;
   bridge?: string | null;
   vlan?: number | null;
+  trunk?: string | null;
   nat?: boolean;
   subnet?: string | null;
   gateway?: string | null;

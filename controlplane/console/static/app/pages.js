@@ -99,7 +99,7 @@ const GROUPS = {
         [/^\/networks\/security-groups\/(?<group>[^/]+)$/, () => import("./pages/network.js")],
       ],
       terms:
-        "sdn,vlans,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp,private networks,topology,diagram",
+        "sdn,vlans,trunks,bridges,vswitch,port groups,nsx,ovn,overlay,nat,ipam,dhcp,private networks,topology,diagram",
       tabs: [
         ["network", "List of networks", "networks:read", "subnets"],
         ["security-group", "Security groups", "security-groups:read", "firewalls,acls,ports"],

@@ -23,6 +23,7 @@ from shared.model import NicSpec, Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.firewall import DEFAULT_GROUP
 from shared.records.networks import Network
+from shared.text.trunks import normal_trunk
 
 ETHERNET_MTU = 1500
 
@@ -116,5 +117,8 @@ class NicPlan:
                 group = default_group(self._vm.tenant, self._vm.created_at)
             if group is not None and rules_digest(group) != self._found.groups.get(name):
                 yield "group_rules_differ", f"security group {name} has other rules here"
+        if normal_trunk(port.trunk) != normal_trunk(was.trunk):
+            here, there = port.trunk or "none", was.trunk or "none"
+            yield "trunk_differs", f"its VLAN tags are {here} here, and {there} at the source"
         if port.ovn and port.ovn.mtu < (was.ovn.mtu if was.ovn else ETHERNET_MTU):
             yield "mtu_lower", f"the MTU is {port.ovn.mtu} here: lower a fixed one in the guest"

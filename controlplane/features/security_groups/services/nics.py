@@ -70,7 +70,14 @@ def _change(
     groups, faults = None, list[FieldError]()
     if not sets_link or patch.groups is not UNSET or patch.unfiltered is not UNSET:
         wanted = replace(wanted, groups=patch.groups or (), unfiltered=bool(patch.unfiltered))
-        faults += group_faults(context.state, vm.tenant, wanted, "", is_overlay=bool(port.ovn))
+        faults += group_faults(
+            context.state,
+            vm.tenant,
+            wanted,
+            "",
+            is_overlay=bool(port.ovn),
+            is_trunk=bool(port.trunk),
+        )
         faults += _node_faults(context, principal, vm, with_nic_spec(vm, index, wanted))
         groups = SetNicGroups(
             vm_id=vm.id, nic=nic, groups=wanted.groups, unfiltered=wanted.unfiltered, by=by

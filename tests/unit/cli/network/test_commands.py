@@ -39,6 +39,12 @@ def admin(cell, tmp_path):
     api.loop.close()
 
 
+def test_new_trunk_names_the_networks_in_its_vlans_and_its_tenant(admin):
+    created = admin.does("network create fw --bridge br0 --trunk 20,30-39 --unguarded")
+    assert created == "fw created: bridge br0, trunk 20,30-39; reaches public\n"
+    assert "novacron tenant share network fw --with" in admin.stderr
+
+
 def test_closed_ports_are_reported_until_a_group_opens_them(admin):
     assert admin.does("floating-ip create public --vm web-1") == (
         "192.0.2.101 created: leads to web-1 (10.1.0.3); inbound only ping\n"

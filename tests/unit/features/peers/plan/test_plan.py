@@ -219,6 +219,17 @@ async def test_filters_and_isolation_never_change_silently(clusters):
     assert (await rome.plan(networks={"app": "app"}))["obstacles"] == []
 
 
+@pytest.mark.parametrize(("trunk", "differs"), [("21,20", False), ("20", True), (None, True)])
+async def test_other_tags_of_a_trunk_are_a_warning(clusters, trunk, differs):
+    berlin, rome = clusters
+    for cluster, tags in ((berlin, "20-21"), (rome, trunk)):
+        network = {"name": "fw", "bridge": "br0", "trunk": tags, "guarded": False}
+        await cluster.call("POST networks", network)
+    await berlin.guest(nics=[{"network": "fw"}])
+
+    assert ("trunk_differs" in codes((await rome.plan())["coded_warnings"])) == differs
+
+
 async def test_the_plan_names_other_hardware_and_what_stays_behind(clusters):
     berlin, rome = clusters
     await berlin.guest(more={"expiry": {"for_s": 86400}}, nics=[])

@@ -167,9 +167,11 @@ function setDns({ id, name, dns }) {
 }
 
 /** @param {NetworkView} network */
-export function reach({ overlay, mtu, nat, bridge, vlan, uplink, router }) {
+export function reach({ overlay, mtu, nat, bridge, vlan, trunk, reaches, uplink, router }) {
   if (overlay) return `overlay, ${router ? `router ${router}, ` : ""}MTU ${mtu}`;
   if (nat) return "NAT on each node";
+  const reached = reaches?.length ? ` (reaches ${reaches.join(", ")})` : "";
+  if (trunk) return `bridge ${bridge}, trunk ${trunk}${reached}`;
   const onBridge = bridge ? `bridge ${bridge}` : "bridge configured on each node";
   const where = uplink ? `outside, uplink ${uplink}` : onBridge;
   return vlan ? `${where}, VLAN ${vlan}` : where;
@@ -202,6 +204,12 @@ const FIELDS = [
     when: isOutside,
   },
   { name: "vlan", label: "VLAN", type: "number", hint: "optional", when: isOnLan },
+  {
+    name: "trunk",
+    label: "Trunk",
+    hint: "optional: tagged VLANs for a firewall VM, e.g. 20,30-39. Only the tenant default can use it until it is shared.",
+    when: isBridge,
+  },
   { name: "subnet", label: "Subnet", hint: "e.g. 192.0.2.0/24", when: isOutside },
   {
     name: "subnet",
@@ -256,6 +264,7 @@ function orderOf(values) {
     overlay: isOverlay(values),
     bridge: shown("bridge"),
     vlan: numberOf(shown("vlan")),
+    trunk: shown("trunk")?.replaceAll(" ", ""),
     subnet: shown("subnet"),
     gateway: shown("gateway"),
     first: shown("first"),

@@ -72,7 +72,14 @@ function Networks({ has }) {
       [
         "Bridges",
         bridges.length > 0
-          ? bridges.map((each) => h("div", null, each.name, each.vlans && " (with VLANs)"))
+          ? bridges.map((each) =>
+              h(
+                "div",
+                null,
+                each.name,
+                each.vlans && (each.trunks ? " (with VLANs and trunks)" : " (with VLANs)"),
+              ),
+            )
           : "none",
       ],
     ],

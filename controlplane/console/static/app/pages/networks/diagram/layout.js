@@ -130,7 +130,8 @@ function outsideBox(name, network) {
 
 /** @param {NetworkView} network @returns {Box} */
 function networkBox(network) {
-  const notes = [network.subnet, !!network.vlan && `VLAN ${network.vlan}`, ownerNote(network)];
+  const vlans = network.trunk ? `trunk ${network.trunk}` : !!network.vlan && `VLAN ${network.vlan}`;
+  const notes = [network.subnet, vlans, ownerNote(network)];
   return { ...linked("network", network), id: keyOf(network), kind: "Network", notes, network };
 }
 
