@@ -382,7 +382,8 @@ class NicSpec(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     after its ``slot``: 192 makes it ens192. ``groups`` are the tenant's security groups that
     filter its traffic. Without any, a new guarded NIC in an overlay network gets the group
     ``default``, unless it is ``unfiltered``. With ``link`` down, it has no carrier.
-    ``mbit_per_s`` limits each direction; 0 for no limit.
+    ``mbit_per_s`` limits each direction; 0 for no limit. ``virtual_ips`` are further addresses
+    from its network's range that it may use, and that other NICs of the tenant may share.
     """
 
     network: str
@@ -393,6 +394,7 @@ class NicSpec(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):
     unfiltered: bool | UnsetType = UNSET
     link: Literal["down", "up"] | UnsetType = UNSET
     mbit_per_s: int | UnsetType = UNSET
+    virtual_ips: Sequence[str] | UnsetType = UNSET
 
 
 class NodeLossPatch(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

@@ -32,7 +32,14 @@ from shared.journals.migration import CopyFigures, Leftover, MigrationClaim
 from shared.journals.peers import Counterpart, Transit
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
 from shared.parts.adoption import Adoption
-from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, Port, UnconfirmedTop
+from shared.parts.attachments import (
+    DiskOrigin,
+    DiskState,
+    PendingResume,
+    Port,
+    UnconfirmedTop,
+    VirtualIps,
+)
 from shared.parts.cloud_instance import CloudInstance
 from shared.parts.cluster.maintenance import NodeMaintenance
 from shared.parts.containers import ContainerSpec, NextImage, ProgramStatus
@@ -162,6 +169,9 @@ class NicSpec(Struct, frozen=True, kw_only=True, gc=False):
     NIC in an overlay network gets the group ``default``, unless it is ``unfiltered``.
 
     With ``link`` down, it has no carrier. ``mbit_per_s`` limits each direction; 0 for no limit.
+
+    ``virtual_ips`` are further addresses from its network's range that it may use, and that other
+    NICs of the tenant may share.
     """
 
     network: Name
@@ -172,6 +182,7 @@ class NicSpec(Struct, frozen=True, kw_only=True, gc=False):
     unfiltered: bool = False
     link: Link = "up"
     mbit_per_s: MbitPerS = 0
+    virtual_ips: VirtualIps = ()
 
     def __post_init__(self) -> None:
         if self.mac is not None:

@@ -48,6 +48,10 @@ class DomainDefinition(Struct, frozen=True, kw_only=True):
     def firewall_of(self, port: Port) -> NicFirewall | None:
         return next((firewall for firewall in self.firewalls if firewall.mac == port.mac), None)
 
+    def has_own_filter(self, port: Port) -> bool:
+        """Return whether a NIC needs more than the filters that all guarded NICs share."""
+        return bool(port.guarded and port.virtual_ips) or self.firewall_of(port) is not None
+
     def volumes(self) -> tuple[PoolFile, ...]:
         """Return the volume that the guest writes to, for each disk."""
         written = written_files(self.vm_id, self.spec, self.disks)

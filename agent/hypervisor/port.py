@@ -196,7 +196,7 @@ DomainListener = Callable[[str], None]
 
 
 class GuestFirewalls(Protocol):
-    """Enforces security groups on bridges, with a filter for each NIC.
+    """Enforces security groups and allows virtual IPs on bridges, with a filter for each NIC.
 
     ``define`` and ``layout`` of the hypervisor store a definition's filters too. Both raise
     HypervisorError if the node cannot enforce them.
@@ -212,7 +212,7 @@ class GuestFirewalls(Protocol):
         """Make a VM's filters those of its definition, also in its running guest; takes seconds.
 
         Raises HypervisorError unless they are enforced then. While the guest is ``migrating``, its
-        filters can change, but a NIC cannot get its first one.
+        filters can change, but a NIC cannot get its first group.
         """
         ...
 

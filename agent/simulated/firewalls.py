@@ -23,7 +23,7 @@ class SimulatedFirewalls:
         return self._state.filters_bridges
 
     def has_filters(self, vm_id: str) -> bool:
-        return vm_id in self._state.filters
+        return vm_id in self._state.filters or vm_id in self._state.virtual_ips
 
     async def prepare(self, definition: DomainDefinition) -> None:
         if definition.firewalls and not self.filters_bridges():
@@ -31,7 +31,8 @@ class SimulatedFirewalls:
         await self.store(definition)
 
     async def store(self, definition: DomainDefinition) -> None:
-        if definition.firewalls:
+        has_old = definition.vm_id in self._state.virtual_ips and not definition.adopted
+        if has_old or any(map(definition.has_own_filter, definition.ports)):
             await self._call("store_filters", definition.name, lambda: self._store(definition))
 
     async def apply(self, definition: DomainDefinition, *, migrating: bool) -> None:
@@ -55,8 +56,13 @@ class SimulatedFirewalls:
         used = {domain.name for domain in self._state.domains.values() if domain.filtered}
         for vm_id in self._state.filters.keys() - used - set(vm_ids):
             del self._state.filters[vm_id]
+        for vm_id in self._state.virtual_ips.keys() - self._state.domains.keys() - set(vm_ids):
+            del self._state.virtual_ips[vm_id]
 
     def _store(self, definition: DomainDefinition) -> None:
         if definition.adopted:
             raise HypervisorError(ADOPTED_IS_UNFILTERED)
         self._state.filters[definition.vm_id] = definition.firewalls
+        self._state.virtual_ips.pop(definition.vm_id, None)
+        if allowed := {ip for port in definition.ports if port.guarded for ip in port.virtual_ips}:
+            self._state.virtual_ips[definition.vm_id] = allowed

@@ -107,6 +107,8 @@ class SimulatedNodeState:
         self.bridges_down: set[str] = set()
         # libvirt's filters for security groups, by VM.
         self.filters: dict[str, tuple[NicFirewall, ...]] = {}
+        # By VM: the addresses besides their own that anti-spoofing passes from its NICs.
+        self.virtual_ips: dict[str, set[str]] = {}
         # Tests add and remove them. They count only if the facts have OVN.
         self.ovn_faults: set[OvnFault] = set()
         self.uplink_fault = ""

@@ -107,7 +107,7 @@ class FirewallSync:
             await self._firewalls.apply(definition, migrating=_is_migrating(desired))
         except HypervisorError as error:
             if not isinstance(error, HypervisorUnavailable) and vm.fault != str(error):
-                log.warning("%s: its security groups are not applied: %s", desired.name, error)
+                log.warning("%s: its NICs' filters are not applied: %s", desired.name, error)
                 vm.fault = str(error)
                 self._queue.add(desired.vm_id)
             else:

@@ -41,6 +41,7 @@ ONLINE_ATTEMPTS_MAX = 10
 RECORD_LIMIT_S = 15.0 * TIMEOUT_FACTOR
 NIC_NOT_RELEASED = "nic_not_released"
 _STAYS = "its link is down, and it goes at the next stop"
+_IPS_WAIT = "its virtual IPs are recorded but not applied, and its node keeps trying"
 
 
 class _Progress(Struct, kw_only=True):
@@ -72,6 +73,7 @@ class LiveChanges:
     ) -> None:
         self._is_recorded = is_recorded
         self._port = hypervisor.hot_plug
+        self._firewalls = hypervisor.firewalls
         self._fence = fence
         self._queue = queue
         self._guests: dict[str, _Guest] = {}
@@ -155,7 +157,8 @@ class LiveChanges:
             hardware = await self._read(desired)
         result = LiveResult(number=change.number, hardware=hardware)
         waited_s = asyncio.get_running_loop().time() - progress.began_s
-        if missing := _missing(desired, change, hardware):
+        unapplied = _IPS_WAIT if refusal and _sets_virtual_ips(desired, change) else ""
+        if missing := _missing(desired, change, hardware) or unapplied:
             if change.kind is ChangeKind.REMOVE_NIC and not refusal and waited_s < RELEASE_LIMIT_S:
                 self._queue.add_after(desired.vm_id, POLL_S)
                 return hardware
@@ -197,6 +200,9 @@ class LiveChanges:
                     await self._port.limit_nic(*domain, mac, limit)
                 if change.connects:
                     await self._port.set_link(*domain, mac, "up")
+                if _sets_virtual_ips(desired, change):
+                    definition = definition_of(desired, desired.generation)
+                    await self._firewalls.apply(definition, migrating=False)
 
     async def _bring_online(self, desired: Desired) -> OnlineSize:
         try:
@@ -221,6 +227,11 @@ class LiveChanges:
 def _nics_of(desired: Desired) -> dict[str, NicSpec]:
     ports = ports_of(desired.vm_id, desired.spec, desired.ports)
     return {port.mac: nic for port, nic in zip(ports, desired.spec.nics, strict=True)}
+
+
+def _sets_virtual_ips(desired: Desired, change: LiveChange) -> bool:
+    ports = (port for port in desired.ports if port.mac == change.mac and port.guarded)
+    return change.kind is ChangeKind.SET_NIC and any(port.reserved_ips for port in ports)
 
 
 def _missing(desired: Desired, change: LiveChange, hardware: LiveHardware) -> str:

@@ -209,6 +209,15 @@ class RecordView:
                 return vm.id
         return self._unless_changed(self._state.vm_id_by_address(network, address))
 
+    def vms_with_virtual_ip(self, network: str, address: str) -> list[Vm]:
+        """Return the VMs that reserve an address as a virtual IP, by network key."""
+        stored = self._state.vms_with_virtual_ip(network, address)
+        return [vm for vm in stored if (Vm, vm.id) not in self._changes] + [
+            vm
+            for vm in self._changed(Vm)
+            if any(p.network_key == network and address in p.reserved_ips for p in vm.ports)
+        ]
+
     def _unless_changed(self, vm_id: str | None) -> str | None:
         return None if vm_id is None or (Vm, vm_id) in self._changes else vm_id
 

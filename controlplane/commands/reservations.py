@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
 from typing import Protocol
 
 from controlplane.commands.shared_objects import Records
 from controlplane.state.unrecorded_index import UnrecordedIndex, address_key
 from shared.errors import StateConflict
 from shared.model import Vm
+from shared.parts.attachments import Port, bare_address
 from shared.parts.restores import UnrecordedVm
 from shared.records.cluster import Cluster
 from shared.records.identity import Tenant
@@ -28,6 +30,12 @@ class Reservations(Records, Protocol):
     def unrecorded(self) -> UnrecordedIndex: ...
 
     def cluster(self) -> Cluster | None: ...
+
+    def vm_id_by_address(self, network: str, address: str) -> str | None: ...
+
+    def vms_with_virtual_ip(self, network: str, address: str) -> list[Vm]: ...
+
+    def outside_networks(self) -> Iterable[Network]: ...
 
 
 def tenant_name(records: Records, tenant_id: str) -> str:
@@ -75,7 +83,17 @@ def is_used_since_restore(records: Reservations, volume: Volume) -> bool:
 
 
 def check_start_unreserved(records: Reservations, vm: Vm) -> None:
-    """Raise StateConflict if a VM's address, MAC or volume has passed to a VM without a record."""
+    """Raise StateConflict if a VM's address, MAC or volume has passed to a VM without a record,
+    or its address has become a virtual IP. Only a restore of the control plane causes either.
+    """
+    for port in vm.ports:
+        address = bare_address(port.address or "")
+        for user in records.vms_with_virtual_ip(port.network_key, address):
+            raise StateConflict(
+                f"{vm.name!r} must not start: its address {address} has become a virtual IP of "
+                f"{holder_name(records, vm.tenant, user.id)} after the restored cluster backup: "
+                "replace its NIC (novacron vm nic rm, then add)"
+            )
     if not (unrecorded := records.unrecorded):
         return
     for disk in vm.spec.disks:
@@ -86,8 +104,18 @@ def check_start_unreserved(records: Reservations, vm: Vm) -> None:
     for port in vm.ports:
         holders = unrecorded.with_mac(port.mac)
         holders += unrecorded.with_address(*address_key(tenant_name(records, vm.tenant), port))
+        holders += _virtual_ip_rivals(records, vm, port)
         if running := [holder for holder in holders if holder.is_running and holder.id != vm.id]:
             raise StateConflict(
                 f"{vm.name!r} must not start: its address in network {port.network!r} is used by "
                 f"{reserved_by(records, vm.tenant, running[0])}"
             )
+
+
+def _virtual_ip_rivals(records: Reservations, vm: Vm, port: Port) -> Iterator[UnrecordedVm]:
+    """Yield the VMs without a record that have a virtual IP of a port, and cannot share it."""
+    for address in port.virtual_ips:
+        for holder in records.unrecorded.with_address("", port.network, address):
+            shares = any(address in theirs.reserved_ips for theirs in holder.ports)
+            if not shares or holder.tenant_name != tenant_name(records, vm.tenant):
+                yield holder

@@ -263,6 +263,8 @@ def check_spec(records: KnowsCluster, spec: VmSpec) -> None:
         require_level(records, TOPOLOGY_LEVEL, "security groups")
     if any(nic.link != "up" or nic.mbit_per_s for nic in spec.nics):
         require_level(records, REVIEW_LEVEL, "a NIC's link state or rate limit")
+    if any(nic.virtual_ips for nic in spec.nics):
+        require_level(records, REVIEW_LEVEL, "virtual IPs")
     for name in ("max_vcpus", "max_memory_mib", "cpu_limit"):
         if getattr(spec, name):
             require_level(records, REVIEW_LEVEL, f"spec.{name}")

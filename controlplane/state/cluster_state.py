@@ -245,6 +245,11 @@ class ClusterState:
         """Return the VM that was given an address, without its prefix length, by network key."""
         return self._vm_index.by_address.get((network, address))
 
+    def vms_with_virtual_ip(self, network: str, address: str) -> list[Vm]:
+        """Return the VMs that reserve an address as a virtual IP, by network key."""
+        vm_ids = self._vm_index.by_virtual_ip.get((network, address), ())
+        return [self.vms[vm_id].record for vm_id in sorted(vm_ids)]
+
     def usage(self, tenant: str) -> Amounts:
         """Return what a tenant uses of its quota."""
         return self._usage.get(tenant, NOTHING)

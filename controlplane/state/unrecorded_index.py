@@ -99,6 +99,7 @@ def _keys_of(vm: UnrecordedVm) -> Iterator[tuple[str, ...]]:
         yield "mac", port.mac
         if port.ovn is not None:
             yield ("overlay",)
+        yield from (("address", "", port.network, address) for address in port.reserved_ips)
         if port.address is not None:
             yield "address", *address_key(vm.tenant_name, port)
         elif vm.is_running and not vm.has_copy:

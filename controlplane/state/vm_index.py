@@ -34,6 +34,7 @@ class VmIndex:
         self.by_cloud: dict[str, set[str]] = {}
         self.ovn_nics = 0
         self.by_address: dict[tuple[str, str], str] = {}
+        self.by_virtual_ip: dict[tuple[str, str], set[str]] = {}
         self.by_mac: dict[str, str] = {}
         self.by_domain: dict[str, str] = {}
         self.by_node: dict[str, set[str]] = {}
@@ -131,6 +132,8 @@ class VmIndex:
         for port in ports_of(vm.id, vm.spec, vm.ports):
             self.by_network.setdefault(port.network_key, set()).add(vm.id)
             self.by_mac[port.mac] = vm.id
+            for address in port.reserved_ips:
+                self.by_virtual_ip.setdefault((port.network_key, address), set()).add(vm.id)
         for name in group_names(vm):
             self.by_group.setdefault((vm.tenant, name), set()).add(vm.id)
         if vm.member is not None:
@@ -154,6 +157,8 @@ class VmIndex:
             discard_member(self.by_network, port.network_key, vm.id)
             if self.by_mac.get(port.mac) == vm.id:
                 del self.by_mac[port.mac]
+            for address in port.reserved_ips:
+                discard_member(self.by_virtual_ip, (port.network_key, address), vm.id)
         for name in group_names(vm):
             discard_member(self.by_group, (vm.tenant, name), vm.id)
         if vm.member is not None:

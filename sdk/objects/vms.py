@@ -31,7 +31,7 @@ _SIZES = ("vcpus", "memory_mib")
 _NEEDS_STOP = frozenset({*_SIZES, "sockets", "hardware", "boot"})
 _BY_ACTION = ("disks", "nics", "cdroms", "power")
 _NIC_IDENTITY = ("network", "mac", "address", "slot")
-_NIC_SETTINGS = ("link", "mbit_per_s")
+_NIC_SETTINGS = ("link", "mbit_per_s", "virtual_ips")
 _NEXT_START = "applies at the next start"
 _STOPS = "A change stops the VM."
 _STOP_REASON = "changes only while the VM is stopped"
@@ -53,6 +53,7 @@ class Vm(Kind):
         ),
         "spec.nics": "NICs are appended and removed in place. Reordering stops the VM.",
         "spec.nics.slot": _STOPS,
+        "spec.nics.virtual_ips": IN_PLACE,
         "spec.nics.link": "Changes in place. If it is omitted, a link that is down stays down.",
         **{
             f"spec.{size}": f"Grows in place up to `{maximum}`. Any other change stops the VM."

@@ -366,6 +366,7 @@ class VmsResource(Resource):
         unfiltered: bool | UnsetType = UNSET,
         link: Literal["down", "up"] | UnsetType = UNSET,
         mbit_per_s: int | UnsetType = UNSET,
+        virtual_ips: Sequence[str] | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> VmView:
         """Add a NIC to a VM.
@@ -375,7 +376,9 @@ class VmsResource(Resource):
         NIC after its ``slot``: 192 makes it ens192. ``groups`` are the tenant's security groups
         that filter its traffic. Without any, a new guarded NIC in an overlay network gets the
         group ``default``, unless it is ``unfiltered``. With ``link`` down, it has no carrier.
-        ``mbit_per_s`` limits each direction; 0 for no limit.
+        ``mbit_per_s`` limits each direction; 0 for no limit. ``virtual_ips`` are further
+        addresses from its network's range that it may use, and that other NICs of the tenant
+        may share.
 
         ``POST /api/v1/vms/{vm}/nics``
         """
@@ -392,6 +395,7 @@ class VmsResource(Resource):
                 "unfiltered": unfiltered,
                 "link": link,
                 "mbit_per_s": mbit_per_s,
+                "virtual_ips": virtual_ips,
             },
             **options,
         ).decode(VmView)
@@ -408,6 +412,7 @@ class VmsResource(Resource):
         unfiltered: bool | UnsetType = UNSET,
         link: Literal["down", "up"] | UnsetType = UNSET,
         mbit_per_s: int | UnsetType = UNSET,
+        virtual_ips: Sequence[str] | UnsetType = UNSET,
     ) -> PlanView:
         """Return what ``add_nic`` would do, and change nothing.
 
@@ -416,7 +421,9 @@ class VmsResource(Resource):
         NIC after its ``slot``: 192 makes it ens192. ``groups`` are the tenant's security groups
         that filter its traffic. Without any, a new guarded NIC in an overlay network gets the
         group ``default``, unless it is ``unfiltered``. With ``link`` down, it has no carrier.
-        ``mbit_per_s`` limits each direction; 0 for no limit.
+        ``mbit_per_s`` limits each direction; 0 for no limit. ``virtual_ips`` are further
+        addresses from its network's range that it may use, and that other NICs of the tenant
+        may share.
 
         ``POST /api/v1/vms/{vm}/nics``
         """
@@ -433,6 +440,7 @@ class VmsResource(Resource):
                 "unfiltered": unfiltered,
                 "link": link,
                 "mbit_per_s": mbit_per_s,
+                "virtual_ips": virtual_ips,
             },
         ).decode(PlanView)
 
@@ -1177,12 +1185,15 @@ class VmsResource(Resource):
         unfiltered: bool | UnsetType = UNSET,
         link: Literal["down", "up"] | UnsetType = UNSET,
         mbit_per_s: int | UnsetType = UNSET,
+        virtual_ips: Sequence[str] | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> VmView:
-        """Set the security groups, link state or rate limit of a NIC, named by MAC or network.
+        """Set the groups, link state, rate limit or virtual IPs of a NIC, named by MAC or
+        network.
 
         Without ``groups``, a guarded overlay NIC gets ``default``, unless it is ``unfiltered``.
-        A request with only ``link`` or ``mbit_per_s`` leaves the groups as they are.
+        A request with only ``link``, ``mbit_per_s`` or ``virtual_ips`` leaves the groups as
+        they are. ``virtual_ips`` replace the NIC's present ones.
 
         ``PATCH /api/v1/vms/{vm}/nics/{nic}``
         """
@@ -1190,7 +1201,13 @@ class VmsResource(Resource):
             "PATCH",
             f"/api/v1/vms/{segment(vm)}/nics/{segment(nic)}",
             None,
-            {"groups": groups, "unfiltered": unfiltered, "link": link, "mbit_per_s": mbit_per_s},
+            {
+                "groups": groups,
+                "unfiltered": unfiltered,
+                "link": link,
+                "mbit_per_s": mbit_per_s,
+                "virtual_ips": virtual_ips,
+            },
             **options,
         ).decode(VmView)
 
@@ -1203,11 +1220,13 @@ class VmsResource(Resource):
         unfiltered: bool | UnsetType = UNSET,
         link: Literal["down", "up"] | UnsetType = UNSET,
         mbit_per_s: int | UnsetType = UNSET,
+        virtual_ips: Sequence[str] | UnsetType = UNSET,
     ) -> FirewallPlan:
         """Return what ``update_nic`` would do, and change nothing.
 
         Without ``groups``, a guarded overlay NIC gets ``default``, unless it is ``unfiltered``.
-        A request with only ``link`` or ``mbit_per_s`` leaves the groups as they are.
+        A request with only ``link``, ``mbit_per_s`` or ``virtual_ips`` leaves the groups as
+        they are. ``virtual_ips`` replace the NIC's present ones.
 
         ``PATCH /api/v1/vms/{vm}/nics/{nic}``
         """
@@ -1215,7 +1234,13 @@ class VmsResource(Resource):
             "PATCH",
             f"/api/v1/vms/{segment(vm)}/nics/{segment(nic)}",
             {"dry_run": True},
-            {"groups": groups, "unfiltered": unfiltered, "link": link, "mbit_per_s": mbit_per_s},
+            {
+                "groups": groups,
+                "unfiltered": unfiltered,
+                "link": link,
+                "mbit_per_s": mbit_per_s,
+                "virtual_ips": virtual_ips,
+            },
         ).decode(FirewallPlan)
 
     def create_anywhere(

@@ -103,6 +103,7 @@ class NicSpec(Struct, frozen=True):
     unfiltered: bool = False
     link: str = ""
     mbit_per_s: int = 0
+    virtual_ips: tuple[str, ...] = ()
 
 
 class NodeRule(Struct, frozen=True):
@@ -409,6 +410,8 @@ class NicView(Struct, frozen=True):
     link: str = ""
     mbit_per_s: int = 0
     leaving: bool = False
+    virtual_ips: tuple[str, ...] = ()
+    leaving_ips: tuple[str, ...] = ()
 
 
 class NicList(Struct, frozen=True):

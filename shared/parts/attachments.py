@@ -10,11 +10,18 @@ from __future__ import annotations
 import ipaddress
 from collections.abc import Iterable
 from datetime import datetime
+from typing import Annotated
 
-from msgspec import Struct
+from msgspec import Meta, Struct
 
 from shared.parts.disk_moves import DiskMove, DiskPivot
 from shared.parts.ovn import OvnPort
+
+# A node evaluates two rules for each of them, for every packet.
+VIRTUAL_IPS_MAX = 8
+VirtualIps = Annotated[
+    tuple[Annotated[str, Meta(max_length=45)], ...], Meta(max_length=VIRTUAL_IPS_MAX)
+]
 
 
 class BridgeFacts(Struct, frozen=True, kw_only=True, gc=False):
@@ -73,7 +80,9 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     the network, and where there is ``nat`` or ``ovn``. ``address`` has its prefix length, such as
     ``10.0.4.17/24``; without one the guest gets its address from a server in that network, also by
     DHCPv6 if ``dhcp6`` is set. ``guarded``: the node drops packets from the NIC with another
-    sender's address (anti-spoofing). ``trunk``: only frames with these VLAN tags pass.
+    sender's address (anti-spoofing), except its ``virtual_ips``. It has given up its
+    ``leaving_ips``, which stay reserved until its node has confirmed that, or its guest has ended.
+    ``trunk``: only frames with these VLAN tags pass.
     """
 
     network: str
@@ -88,6 +97,13 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     guarded: bool = False
     dhcp6: bool = False
     ovn: OvnPort | None = None
+    virtual_ips: tuple[str, ...] = ()
+    leaving_ips: tuple[str, ...] = ()
+
+    @property
+    def reserved_ips(self) -> tuple[str, ...]:
+        """The addresses besides its own that its guest may be able to use."""
+        return self.virtual_ips + self.leaving_ips
 
     @property
     def network_key(self) -> str:

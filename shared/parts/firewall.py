@@ -17,6 +17,8 @@ DEFAULT_GROUP = "default"
 RULES_MAX = 100
 GROUPS_PER_NIC_MAX = 8
 PORT_MAX = 65535
+# The multicast groups of VRRP (RFC 5798), by IP version.
+VRRP_GROUPS = {4: "224.0.0.18", 6: "ff02::12"}
 NO_BRIDGE_FIREWALL = (
     "the node does not filter bridged traffic, which security groups need: set "
     "agent_bridge_firewall, or run systemctl enable --now novacron-bridge-firewall on it"
@@ -34,12 +36,14 @@ _FORM = "write PROTOCOL[:PORT[-PORT]][@SUBNET or @GROUP], such as tcp:22@10.0.0.
 
 
 class IpProtocol(OpenEnum):
-    """ICMP includes ICMPv6, and PING is the echo request of both."""
+    """ICMP includes ICMPv6, and PING is the echo request of both. VRRP and ESP are new in 0.8."""
 
     TCP = "tcp"
     UDP = "udp"
     ICMP = "icmp"
     PING = "ping"
+    VRRP = "vrrp"
+    ESP = "esp"
     ANY = "any"
     UNKNOWN = "unknown"
 
@@ -104,6 +108,11 @@ def parse_rule(text: str) -> FirewallRule:
     service, has_peer, peer = text.strip().lower().partition("@")
     word, has_ports, ports = service.partition(":")
     known = [protocol.value for protocol in IpProtocol if protocol is not IpProtocol.UNKNOWN]
+    if word == "gre":
+        raise ValueError(
+            "gre cannot be filtered by itself: allow everything from the tunnel's other end, with "
+            f"any@{peer or 'PEER'}"
+        )
     if word not in known:
         raise ValueError(f"must begin with {', '.join(known[:-1])} or {known[-1]}: {_FORM}")
     protocol = IpProtocol(word)

@@ -50,6 +50,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     In one of ``exports_every``, beside ``backups``, VMs are exported, or become images.
     In one of ``files_every``, beside ``backups``, files of backups are listed and downloaded.
     In one of ``live_changes_every``, running guests grow, and their NICs and limits change.
+    In one of ``virtual_ips_every``, two tenants compete for virtual IPs.
     In one of ``new_qemu_every``, nodes get a QEMU that migrates over parallel connections.
     In one of ``start_order_every``, VMs have start delays.
     Without ``markers``, shared pools are not verified, and nodes report each change of free space;
@@ -88,6 +89,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     exports_every: int = 0
     files_every: int = 0
     live_changes_every: int = 0
+    virtual_ips_every: int = 0
     start_order_every: int = 0
     new_qemu_every: int = 0
     markers: bool = False
@@ -130,6 +132,7 @@ EVERYTHING = SimulationSettings(
     exports_every=13,
     files_every=17,
     live_changes_every=4,
+    virtual_ips_every=9,
     markers=True,
     direct_copies=True,
     restores=(2, 6, 8, 10),

@@ -80,6 +80,7 @@ from tests.sim.workloads.teams import Teams, recounts
 from tests.sim.workloads.tpms import Tpms
 from tests.sim.workloads.undeletes import Undeletes
 from tests.sim.workloads.upgrade import EVERY, Upgrade, first_level
+from tests.sim.workloads.virtual_ips import share_addresses
 from tests.sim.workloads.vms import START_ORDER, Workload
 from tests.sim.workloads.webhooks import Webhooks
 
@@ -422,8 +423,12 @@ class Run:
 
     async def _change_guests(self, cluster: SimCluster, workload: Workload, for_s: float) -> None:
         every, outcomes = self._settings.live_changes_every, workload.client.outcomes
-        if every > 0 and (self._seed - 2) % every == 0:
-            await change_guests(cluster, self._judge.replay, self._seed, outcomes, for_s)
+        parts = ((every, 2, change_guests), (self._settings.virtual_ips_every, 1, share_addresses))
+        due = [
+            part for period, first, part in parts if period and (self._seed - first) % period == 0
+        ]
+        runs = [part(cluster, self._judge.replay, self._seed, outcomes, for_s) for part in due]
+        await (runs[0] if len(runs) == 1 else asyncio.gather(*runs))
 
     async def _come_to_rest(self, cluster: SimCluster, workload: Workload, losses: Losses) -> None:
         heal(cluster)

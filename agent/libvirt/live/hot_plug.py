@@ -65,7 +65,7 @@ class LibvirtHotPlug:
             bridge = self._networks.bridge_of(domain.connect(), definition.ports[index])
             nics.add(domain, definition, index, bridge)
 
-        if definition.firewall_of(definition.ports[index]) is not None:
+        if definition.has_own_filter(definition.ports[index]):
             await self._firewalls.prepare(definition)
         with self._switch.plugging():
             await self._act(definition.name, definition.generation, add)

@@ -1,4 +1,4 @@
-"""Implements the port ``GuestFirewalls``; loads ``nic_filters.py`` only when a NIC has groups."""
+"""Implements the port ``GuestFirewalls``; loads ``nic_filters.py`` only when a NIC needs it."""
 
 from __future__ import annotations
 
@@ -66,7 +66,9 @@ class LibvirtFirewalls:
         await self.store(definition)
 
     async def store(self, definition: DomainDefinition) -> None:
-        if definition.firewalls:
+        # What an earlier guest was allowed may still be in the shared filter.
+        has_old = self.has_filters(definition.vm_id) and not definition.adopted
+        if has_old or any(map(definition.has_own_filter, definition.ports)):
             await self._call(partial(self._filters.store, definition=definition))
 
     async def apply(self, definition: DomainDefinition, *, migrating: bool) -> None:

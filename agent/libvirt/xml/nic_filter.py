@@ -1,4 +1,4 @@
-"""Builds the libvirt network filter that enforces the security groups of one NIC. Pure.
+"""Builds the libvirt network filter for the security groups and virtual IPs of one NIC. Pure.
 
 libvirt turns these rules into iptables rules, and those against spoofing into ebtables rules, so
 neither can override the other. A rule also passes the replies to what it allows. Each packet is
@@ -12,9 +12,9 @@ from collections.abc import Iterator
 
 from lxml import etree
 
-from agent.libvirt.xml.nwfilter import add_filters
+from agent.libvirt.xml.nwfilter import add_filters, add_virtual_ips
 from shared.parts.attachments import Port
-from shared.parts.firewall import FirewallRule, IpProtocol, NicFirewall
+from shared.parts.firewall import VRRP_GROUPS, FirewallRule, IpProtocol, NicFirewall
 from shared.runtime.ids import domain_uuid
 
 # Attributes of a rule, then the tag and attributes of its match.
@@ -25,8 +25,11 @@ _TAGS = {
     IpProtocol.UDP: {4: "udp", 6: "udp-ipv6"},
     IpProtocol.ICMP: {4: "icmp", 6: "icmpv6"},
     IpProtocol.PING: {4: "icmp", 6: "icmpv6"},
+    IpProtocol.ESP: {4: "esp", 6: "esp-ipv6"},
     IpProtocol.ANY: {4: "all", 6: "all-ipv6"},
 }
+# The protocols besides VRRP with which a multicast packet reaches a guest's sockets.
+_BESIDE_VRRP = {4: ("udp", "udplite", "icmp"), 6: ("udp-ipv6", "udplite-ipv6", "icmpv6")}
 _ECHO_REQUEST, _ECHO_REPLY = {4: "8", 6: "128"}, {4: "0", 6: "129"}
 _MSS_OPTION = "2"
 # Priorities: libvirt evaluates the lowest first.
@@ -42,6 +45,7 @@ def nic_filter_xml(name: str, port: Port, firewall: NicFirewall | None) -> str:
     # libvirt replaces a filter only by one with the same UUID.
     etree.SubElement(root, "uuid").text = domain_uuid(name)
     add_filters(root, port)
+    add_virtual_ips(root, port.mac, port.virtual_ips if port.guarded else ())
     for attributes, tag, match in () if firewall is None else _rules(firewall):
         etree.SubElement(etree.SubElement(root, "rule", attributes), tag, match)
     return str(etree.tostring(root, encoding="unicode"))
@@ -52,6 +56,7 @@ def _rules(firewall: NicFirewall) -> Iterator[_Rule]:
     for direction, rules in (("in", firewall.inbound), ("out", firewall.outbound)):
         for rule in rules:
             yield from _allow(rule, direction, moved=firewall.moved)
+        yield from _allow_vrrp(rules, direction)
     if firewall.moved:
         # libvirt ignores TCP flags for IPv6. But only SYN and SYN-ACK have the option MSS, and
         # every TCP stack sends it: an attacker who omits it never gets an answer.
@@ -76,7 +81,7 @@ def _infrastructure() -> Iterator[_Rule]:
 
 
 def _allow(rule: FirewallRule, direction: str, *, moved: bool) -> Iterator[_Rule]:
-    """Yield the rules for each address family; none for a rule that bridges cannot express."""
+    """Yield the rules for each address family; none for VRRP, or what bridges cannot express."""
     if rule.group or rule.protocol not in _TAGS:
         return
     for version in (ipaddress.ip_network(rule.subnet).version,) if rule.subnet else (4, 6):
@@ -96,6 +101,24 @@ def _allow(rule: FirewallRule, direction: str, *, moved: bool) -> Iterator[_Rule
             mirror = _accept(direction, stateless=True) | {"priority": str(_STATEFUL + 2)}
             flags = {"flags": "SYN/NONE"} if version == 4 else {}
             yield mirror, _TAGS[IpProtocol.TCP][version], match | flags
+
+
+def _allow_vrrp(rules: tuple[FirewallRule, ...], direction: str) -> Iterator[_Rule]:
+    """libvirt cannot match the protocol, so allow its multicast group, after all other rules."""
+    for version, group in VRRP_GROUPS.items():
+        to_group = {"dstipaddr": group}
+        # An outbound advertisement goes to the group, whoever its peer is.
+        matches = [
+            _peer(rule, direction) | to_group if direction == "in" else to_group
+            for rule in rules
+            if rule.protocol is IpProtocol.VRRP and not rule.group
+            if not rule.subnet or ipaddress.ip_network(rule.subnet).version == version
+        ]
+        for tag in _BESIDE_VRRP[version] if matches else ():
+            yield _drop(_LAST - 2) | {"direction": direction}, tag, to_group
+        for match in matches:
+            accept = _accept(direction) | {"priority": str(_LAST - 1)}
+            yield accept, _TAGS[IpProtocol.ANY][version], match
 
 
 def _peer(rule: FirewallRule, direction: str) -> dict[str, str]:

@@ -8,6 +8,7 @@ is the task of security groups (``nic_filter.py``).
 from __future__ import annotations
 
 import ipaddress
+from collections.abc import Iterable
 
 from lxml import etree
 
@@ -18,6 +19,8 @@ BY_MAC = "novacron-mac"
 BY_IPV4 = "novacron-ipv4"
 BY_IPV6 = "novacron-ipv6"
 NIC_PREFIX = "novacron-nic-"
+# The virtual IPs of running NICs that have no filter of their own; see ``node/nic_filters.py``.
+SHARED_VIRTUAL_IPS = "novacron-virtual-ips"
 
 # DHCP ports: a guest may send requests, but no answers.
 _BOOTP_CLIENT, _BOOTP_SERVER = "68", "67"
@@ -97,6 +100,22 @@ def add_filters(interface: etree._Element, port: Port) -> None:
     etree.SubElement(reference, "parameter", name="IP", value=address)
 
 
+def add_virtual_ips(root: etree._Element, mac: str, addresses: Iterable[str]) -> None:
+    """Add rules to a filter that let the NIC with a MAC also send from some addresses.
+
+    They come after the rules of ``BY_MAC``, so no other NIC can match them, and before those about
+    ``$IP``. More values for that variable would not do: each would drop the packets of the others.
+    """
+    priority = str(10 * len(FILTERS[BY_MAC]) + 5)
+    for address in addresses:
+        for protocol in ("ipv6",) if ":" in address else ("arp", "ip"):
+            rule = etree.SubElement(
+                root, "rule", action="accept", direction="out", priority=priority
+            )
+            source = "arpsrcipaddr" if protocol == "arp" else "srcipaddr"
+            etree.SubElement(rule, protocol, {"srcmacaddr": mac, source: address})
+
+
 def guarded_address(parent: etree._Element) -> str:
     """Return the address that ``add_filters`` has given a NIC or its filter; empty for none."""
     for name in (BY_IPV4, BY_IPV6):
@@ -121,10 +140,10 @@ def filter_of(interface: etree._Element) -> str:
 
 
 def set_filter(interface: etree._Element, definition: DomainDefinition, port: Port) -> None:
-    """Make a NIC refer to its own filter if it has security groups, or else to the shared one."""
+    """Make a NIC refer to its own filter if it needs one, or else to the shared one."""
     for reference in interface.findall("filterref"):
         interface.remove(reference)
-    if definition.firewall_of(port) is None:
+    if not definition.has_own_filter(port):
         add_filters(interface, port)
     else:
         name = nic_filter_name(definition.vm_id, port.mac)
@@ -132,12 +151,12 @@ def set_filter(interface: etree._Element, definition: DomainDefinition, port: Po
 
 
 def update_filters(root: etree._Element, definition: DomainDefinition) -> list[etree._Element]:
-    """Update a domain's NICs that have got their first group or lost their last; return them."""
+    """Update a domain's NICs that have begun or ceased to need their own filter; return them."""
     changed = []
     for port in definition.ports:
         name = nic_filter_name(definition.vm_id, port.mac)
         interface = interface_of(root, port.mac)
-        is_wanted = definition.firewall_of(port) is not None
+        is_wanted = definition.has_own_filter(port)
         if interface is not None and is_wanted != (filter_of(interface) == name):
             set_filter(interface, definition, port)
             changed.append(interface)

@@ -33,9 +33,10 @@ options:
       - For an existing VM, only C(placement), C(ha) and C(migration) can change, and C(sockets)
           while it is stopped. If another field differs, the task fails and changes nothing; but see
           C(next_start).
-      - C(cpu_limit), and C(link) and C(mbit_per_s) of a NIC, change at once; C(max_vcpus) and
-          C(max_memory_mib) at the next start. A size with such a maximum can change too, and grows
-          while the VM runs. To add or remove NICs, use M(novacron.cluster.novacron_object).
+      - C(cpu_limit), and C(link), C(mbit_per_s) and C(virtual_ips) of a NIC, change at once;
+          C(max_vcpus) and C(max_memory_mib) at the next start. A size with such a maximum can
+          change too, and grows while the VM runs. To add or remove NICs, use
+          M(novacron.cluster.novacron_object).
       - A container VM's C(container) and image can change too, and apply at its next start. Only
           the names in C(container.env) are compared; null removes one. The values are not logged.
     type: dict
@@ -121,7 +122,7 @@ from ansible_collections.novacron.cluster.plugins.module_utils.api import (
 # Fields of a VM's spec that can be changed.
 CHANGEABLE = ("placement", "ha", "migration", "sockets", "container", "cpu_limit")
 # Fields of a NIC that can be changed.
-NIC_SETTINGS = ("link", "mbit_per_s")
+NIC_SETTINGS = ("link", "mbit_per_s", "virtual_ips")
 # Stands for the value of a container's variable.
 SECRET = "(secret)"
 # Fields of a VM's spec that can be changed for its next start.
@@ -251,7 +252,7 @@ class VmTask:
         return patch
 
     def _nic_patches(self, vm):
-        """Return, by MAC, the link state and rate limit that each NIC lacks."""
+        """Return, by MAC, the settings that each NIC lacks."""
         patches = {}
         for wanted, (nic, port) in zip(
             self.spec.get("nics") or (), _staying_nics(vm), strict=False

@@ -26,8 +26,8 @@ _NONE = "none"
 _PORT_LIST = re.compile(r"(\w+:)([0-9-]+(?:,[0-9-]+)+)(@.*|)")
 _RULES_SHOWN_MAX = 4
 _RULE_HELP = """A RULE is PROTOCOL[:PORTS][@PEER], such as tcp:80,443, udp:5000-5100 or
-tcp:22@10.0.0.0/8. PROTOCOL is tcp, udp, icmp, ping or any. PEER is a subnet or, in overlay
-networks, a security group; by default it is anywhere. Replies always pass."""
+tcp:22@10.0.0.0/8. PROTOCOL is tcp, udp, icmp, ping, vrrp, esp or any. PEER is a subnet or, in
+overlay networks, a security group; by default it is anywhere. Replies always pass."""
 
 
 def _read_rules(_: click.Context, option: click.Parameter, texts: tuple[str, ...]) -> Rules:

@@ -150,6 +150,7 @@ def _nic(nic: NicSpec | NicStatusView, wanted: NicSpec) -> str:
     text = f"{nic.network} ({known})" if known else nic.network
     if isinstance(nic, NicStatusView) and nic.leaving:
         return f"{text}, {LEAVING}"
+    text += "".join(f", virtual IP {address}" for address in wanted.virtual_ips)
     text += ", link down" if wanted.link == "down" else ""
     return text + (f", limited to {wanted.mbit_per_s} Mbit/s" if wanted.mbit_per_s else "")
 

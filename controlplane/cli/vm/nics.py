@@ -31,6 +31,13 @@ _unfiltered_option = firewall.unfiltered_option("Allow all traffic, also in an o
 _rate_option = click.option(
     "--mbit-per-s", type=OrNone(click.INT), help="Rate limit for each direction; 0 for no limit."
 )
+_virtual_ip_option = click.option(
+    "--virtual-ip",
+    "virtual_ips",
+    metavar="ADDRESS",
+    multiple=True,
+    help="Also allow this address, as for keepalived; repeatable. Replaces the NIC's list.",
+)
 
 
 @click.group()
@@ -67,6 +74,7 @@ def list_nics(invocation: Invocation, vm: str, form: str | None) -> None:
 @_unfiltered_option
 @link_option("With down, the NIC begins disconnected.  [default: up]")
 @_rate_option
+@_virtual_ip_option
 @dry_run_option
 @output_option
 @wait_options
@@ -80,6 +88,7 @@ def add_nic(
     unfiltered: bool,
     link: str | None,
     mbit_per_s: int | None,
+    virtual_ips: tuple[str, ...],
     dry_run: bool,
     form: str | None,
     no_wait: bool,
@@ -92,11 +101,10 @@ def add_nic(
     output, path = invocation.output(form), path_of("vms", vm, "nics")
     before = invocation.client.get_as(NicList, path).items
     body = wanted | given(mac=mac, groups=groups or None, unfiltered=unfiltered or None)
-    body |= given(link=link, mbit_per_s=mbit_per_s)
+    body |= given(link=link, mbit_per_s=mbit_per_s, virtual_ips=virtual_ips or None)
     waiting = Waiting.begin(invocation.terminal, no_wait=no_wait, timeout=timeout)
-    with naming_fields(
-        body, groups="--group", network="NETWORK", address="NETWORK", slot="NETWORK"
-    ):
+    of_network = dict.fromkeys(("network", "address", "slot"), "NETWORK")
+    with naming_fields(body, groups="--group", virtual_ips="--virtual-ip", **of_network):
         if dry_run:
             show_dry_runs(
                 invocation, form, (vm,), lambda _: invocation.client.post(path, body, DRY_RUN)
@@ -118,6 +126,7 @@ def add_nic(
 
 @example("Disconnect a NIC", "web-1 prod --link down")
 @example("Limit a NIC's rate", "web-1 prod --mbit-per-s 100")
+@example("Let a NIC also use a shared address", "lb-1 prod --virtual-ip 10.0.4.150")
 @example("Filter a NIC with two security groups", "web-1 prod --group web --group ssh")
 @example("Show what other groups would cut off", "web-1 prod --group web --dry-run")
 @nic.command("set")
@@ -133,6 +142,8 @@ def add_nic(
 @_unfiltered_option
 @link_option("Connect or disconnect the NIC, like its cable.")
 @_rate_option
+@_virtual_ip_option
+@click.option("--no-virtual-ip", is_flag=True, help="Give up all virtual IPs.")
 @dry_run_option
 @output_option
 @wait_options
@@ -146,22 +157,26 @@ def set_nic(
     unfiltered: bool,
     link: str | None,
     mbit_per_s: int | None,
+    virtual_ips: tuple[str, ...],
+    no_virtual_ip: bool,
     dry_run: bool,
     form: str | None,
     no_wait: bool,
     timeout: float | None,
 ) -> None:
-    """Set the security groups, link state or rate limit of a NIC.
+    """Set the security groups, link state, rate limit or virtual IPs of a NIC.
 
     This also works while the VM runs, and leaves the other settings as they are.
     If the VM has several NICs on NETWORK, specify the MAC instead.
     """
-    filters, settings = (
-        bool(groups) + no_group + unfiltered,
-        given(link=link, mbit_per_s=mbit_per_s),
+    if virtual_ips and no_virtual_ip:
+        raise click.UsageError("--virtual-ip and --no-virtual-ip are mutually exclusive")
+    filters, addresses = bool(groups) + no_group + unfiltered, virtual_ips or None
+    settings = given(
+        link=link, mbit_per_s=mbit_per_s, virtual_ips=() if no_virtual_ip else addresses
     )
     if filters > 1 or not (filters or settings):
-        other = "" if filters else ", or --link or --mbit-per-s"
+        other = "" if filters else ", or --link, --mbit-per-s or --virtual-ip"
         raise click.UsageError(
             f"specify exactly one of --group, --no-group and --unfiltered{other}"
         )
@@ -171,7 +186,9 @@ def set_nic(
     results = [f"link {link}"] if link else []
     if mbit_per_s is not None:
         results.append(f"limited to {mbit_per_s} Mbit/s" if mbit_per_s else "no rate limit")
-    with naming_fields(patch, groups="--group"):
+    if "virtual_ips" in settings:
+        results.append(f"virtual IPs {', '.join(virtual_ips)}" if addresses else "no virtual IPs")
+    with naming_fields(patch, groups="--group", virtual_ips="--virtual-ip"):
         plan, answer = firewall.change_firewall(invocation, output, path, patch, dry_run=dry_run)
     if answer is None:
         if results and output.form is Format.TABLE:
@@ -270,6 +287,11 @@ def _notes(before: Sequence[NicView], added: Sequence[NicView]) -> Iterator[str]
                 )
 
 
+def _virtual_ips(seen: NicView) -> str:
+    leaving = (f"{address} (leaving)" for address in seen.leaving_ips)
+    return ",".join((*seen.virtual_ips, *leaving)) or out.NOTHING
+
+
 def _table(found: Sequence[NicView]) -> Table:
     rows: tuple[tuple[str, ...], ...] = tuple(
         (each.network, each.mac, each.address or "by DHCP", each.gateway or out.NOTHING)
@@ -282,6 +304,9 @@ def _table(found: Sequence[NicView]) -> Table:
             (*row, "leaving" if seen.leaving else seen.link, str(seen.mbit_per_s or out.NOTHING))
             for row, seen in zip(rows, found, strict=True)
         )
+    if any(seen.virtual_ips or seen.leaving_ips for seen in found):
+        columns += ("VIRTUAL-IPS",)
+        rows = tuple((*row, _virtual_ips(seen)) for row, seen in zip(rows, found, strict=True))
     if not any(seen.groups or seen.floating_ip for seen in found):
         return Table(columns, rows)
     more = (

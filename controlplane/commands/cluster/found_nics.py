@@ -1,4 +1,4 @@
-"""Records the NICs that a running VM got after the restored backup, from its node's record copy.
+"""Records the NICs and virtual IPs that a running VM got after the restored backup, from its copy.
 
 Without this, their addresses would be assigned to other VMs.
 """
@@ -10,6 +10,7 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.found_changes import is_changed_since
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovered_nics import NicRecovery
+from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.vm_properties import ports_of
@@ -26,6 +27,7 @@ def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Auth
     newer = copy.vm
     if not is_changed_since(vm, newer) or vm.adoption is not None or vm.deleting or newer.deleting:
         return
+    vm = _with_copied_virtual_ips(transaction, vm, newer, by)
     # The guest may still have NICs that an earlier restore could only reserve.
     reserved = newer.status.unrecorded_nics
     if reserved != vm.status.unrecorded_nics:
@@ -54,6 +56,21 @@ def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Auth
         return
     transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["nics"])
     put_vm(transaction, found)
+
+
+def _with_copied_virtual_ips(transaction: Transaction, vm: Vm, newer: Vm, by: Author) -> Vm:
+    """A restored VM that has one of them as its own address can no longer start."""
+    copied = {(port.mac, port.network, port.address): port for port in newer.ports}
+    ports = []
+    for port in vm.ports:
+        found = copied.get((port.mac, port.network, port.address), port)
+        ports.append(replace(port, virtual_ips=found.virtual_ips, leaving_ips=found.leaving_ips))
+    if tuple(ports) == vm.ports:
+        return vm
+    ports = [NicRecovery(transaction, by, [], []).with_virtual_ips(vm, port) for port in ports]
+    transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["nics"])
+    put_vm(transaction, with_ports(vm, ports))
+    return transaction.vm(vm.id)
 
 
 def _reserve(transaction: Transaction, vm: Vm, nics: UnrecordedVm | None) -> Vm:

@@ -5,10 +5,12 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import ensure_default_group, group_named
+from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.vm_allocation import free_address
+from shared.derived.live_changes import has_open_attempt
 from shared.derived.vm_properties import condition, group_names, may_have_disks
 from shared.model import Power, Vm
 from shared.parts.attachments import Port, bare_address, subnet_of
@@ -39,7 +41,7 @@ class NicRecovery:
 
     def with_ports(self, vm: Vm) -> Vm:
         """Claim the MACs and addresses of a VM's ports, and give them their networks' ids."""
-        return replace(vm, ports=tuple(self._port(vm, port) for port in vm.ports))
+        return with_ports(vm, [self._port(vm, port) for port in vm.ports]) if vm.ports else vm
 
     def _check_group(self, tenant: str, name: str, own: SecurityGroup | None) -> None:
         """Compare a restored security group with the VM's ``own``, from before the restore."""
@@ -84,8 +86,39 @@ class NicRecovery:
             return port
         if port.address is not None:
             self._claim(vm, network, bare_address(port.address))
+            port = self.with_virtual_ips(vm, port)
+        for address in port.reserved_ips:
+            self._claim(vm, network, address)
         # The UUID of an overlay port stays: the guest's tap has it.
         return replace(port, ovn=port.ovn and replace(port.ovn, network=network.id))
+
+    def with_virtual_ips(self, vm: Vm, port: Port) -> Port:
+        """Take a port's addresses from the VMs that have them as virtual IPs and cannot share them.
+
+        The port is newer than their restored records. But a guest that is known to run keeps what
+        it has, and the port is returned without it.
+        """
+        transaction, own = self._transaction, bare_address(port.address or "")
+        for address in (own, *port.reserved_ips):
+            users = transaction.vms_with_virtual_ip(port.network_key, address)
+            rivals = [
+                u for u in users if u.id != vm.id and (u.tenant != vm.tenant or address == own)
+            ]
+            running = next(
+                (u for u in rivals if has_open_attempt(u) and not u.status.unproven), None
+            )
+            if running is not None and address == own:
+                self._obstacles.append(f"its address {own} is used by {_remove_nic(running)}")
+            elif running is not None:
+                port = _without(port, port.network_key, address)
+                self._notes.append(f"it loses its virtual IP {address}, which another tenant uses")
+            for rival in rivals if running is None else ():
+                ports = [_without(theirs, port.network_key, address) for theirs in rival.ports]
+                put_vm(transaction, with_ports(rival, ports))
+                tenant = rival.tenant
+                transaction.event("vm.changed", rival.id, self._by, tenant=tenant, changed=["nics"])
+                self._notes.append(f"VM {rival.name!r} no longer has the virtual IP {address}")
+        return port
 
     def _claim(self, vm: Vm, network: Network, address: str) -> None:
         """Take an address from a VM that has no guest, such as one deleted after the backup."""
@@ -117,6 +150,15 @@ def is_not_found(vm: Vm) -> bool:
     recovered = condition(vm, RECOVERED)
     is_gone = recovered is not None and recovered.reason == "not_found"
     return is_gone and vm.spec.power is Power.STOPPED and vm.adoption is None
+
+
+def _without(port: Port, network: str, address: str) -> Port:
+    if port.network_key != network:
+        return port
+    virtual, leaving = (
+        tuple(ip for ip in ips if ip != address) for ips in (port.virtual_ips, port.leaving_ips)
+    )
+    return replace(port, virtual_ips=virtual, leaving_ips=leaving)
 
 
 def _remove_nic(holder: Vm) -> str:

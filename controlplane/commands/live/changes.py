@@ -7,6 +7,7 @@ from collections.abc import Iterator
 from msgspec.structs import replace
 
 from controlplane.commands.network.leaving_nics import without_nics
+from controlplane.commands.network.virtual_ips import without_leaving_ips
 from controlplane.commands.operations import LIVE_CHANGES, end_operation, open_operation
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
@@ -119,6 +120,8 @@ def _as_observed(
         for nic, port in zip(vm.spec.nics, ports, strict=True)
     )
     vm = replace(vm, spec=replace(vm.spec, nics=nics))
+    if change.kind is ChangeKind.SET_NIC and not result.refusal:
+        vm = without_leaving_ips(vm, change.mac)
     seen = hardware.nic(change.mac)
     # After a restore, the record may lack the NIC.
     is_last = [port.mac for port in ports[-1:]] == [change.mac]

@@ -7,6 +7,7 @@ from collections.abc import Collection
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import with_default_route
+from controlplane.commands.network.virtual_ips import without_leaving_ips
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.live_changes import has_open_attempt, pending_change, port_for_stopped
 from shared.derived.vm_properties import may_run_elsewhere, ports_of
@@ -18,12 +19,12 @@ _AT_NEXT_START = "the guest has stopped meanwhile: the change applies from its n
 
 
 def after_guest_ended(transaction: Transaction, vm: Vm) -> Vm:
-    """Return a VM without a pending change and leaving NICs, once no guest of it can be running.
+    """Return a VM without a pending change, leaving NICs and IPs, once it can have no guest.
 
     Its next start defines the domain from the spec.
     """
     change, status = pending_change(vm), vm.status
-    if change is None and not vm.leaving_nics:
+    if change is None and not vm.leaving_nics and not any(port.leaving_ips for port in vm.ports):
         return vm
     if has_open_attempt(vm) or status.unproven or status.migration or may_run_elsewhere(vm):
         return vm
@@ -35,7 +36,7 @@ def after_guest_ended(transaction: Transaction, vm: Vm) -> Vm:
         if change.kind is ChangeKind.ADD_NIC:  # Its node has not told which port it has chosen.
             port = port_for_stopped(vm.spec, vm.nic_places)
             vm = replace(vm, nic_places=with_port_of_last(vm.nic_places, port))
-    return without_nics(transaction, vm, vm.leaving_nics, Author("leader"))
+    return without_nics(transaction, without_leaving_ips(vm), vm.leaving_nics, Author("leader"))
 
 
 def without_nics(transaction: Transaction, vm: Vm, macs: Collection[str], by: Author) -> Vm:

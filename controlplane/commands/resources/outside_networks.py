@@ -112,7 +112,8 @@ def _range_faults(transaction: Transaction, new: Network) -> Iterator[FieldError
         ):
             holders["other networks"].add(other.name)
         for vm in transaction.vms_in_network(other.key):
-            held = (address for key, address in held_addresses(vm) if key == other.key)
+            held = [address for key, address in held_addresses(vm) if key == other.key]
+            held += (address for port in vm.ports for address in port.reserved_ips)
             if any(_is_ipv4_in_range(new, address) for address in held):
                 holders["VMs"].add(vm.name)
     for node in transaction.nodes():

@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import floating_target, with_default_route
+from controlplane.commands.network.virtual_ips import free_virtual_ips, with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.peers.transit import BY, replaced_vm
 from controlplane.commands.record_view import RecordView
@@ -137,21 +138,23 @@ def with_identity(transaction: Transaction, old: Vm, by: Author) -> Vm:
         old = replace_firmware(transaction, old, current_firmware(transaction, old))
     assert old.transit is not None, "it has migrated"
     transit = replace(old.transit, given_up=None)
-    return replace(old, name=name, ports=ports, domain_uuid=given_up.uuid, transit=transit)
+    return replace(with_ports(old, ports), name=name, domain_uuid=given_up.uuid, transit=transit)
 
 
 def _connected(transaction: Transaction, vm: Vm, before: tuple[Port, ...]) -> tuple[Port, ...]:
     ports: list[Port] = []
     for nic, was in zip(vm.spec.nics, before, strict=True):
         for address in (was.address and bare_address(was.address), None):
-            wish, faults = replace(nic, mac=was.mac, address=address), list[FieldError]()
+            wish = replace(nic, mac=was.mac, address=address, virtual_ips=())
+            faults: list[FieldError] = []
             port = port_of(transaction, vm.tenant, vm.id, wish, was.mac, ports, "", faults)
             if not faults:
                 break
         else:
             why = "; ".join(fault.message for fault in faults)
             raise StateConflict(f"{vm.name!r} cannot get its NIC {was.mac} back: {why}")
-        ports.append(port)
+        free = free_virtual_ips(transaction, vm.tenant, port, was.virtual_ips, ports)
+        ports.append(replace(port, virtual_ips=free))
     return with_default_route(transaction, ports)
 
 

@@ -36,7 +36,10 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     elif fault is None:
         return vm
     else:
-        message = f"its security groups are not enforced: {fault}"
+        is_guard = any(port.reserved_ips for port in vm.ports) and not filtered_nics(vm)
+        message = (
+            f"its {'virtual IPs' if is_guard else 'security groups'} are not enforced: {fault}"
+        )
         since = transaction.now if known is None else known.since
         noted = Condition(
             type=FILTERED, status=False, reason=BRIDGE_RULES_PENDING, message=message, since=since

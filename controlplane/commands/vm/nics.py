@@ -1,4 +1,4 @@
-"""Adds and removes the NICs of VMs, and sets their security groups, links and rate limits.
+"""Adds and removes the NICs of VMs, and sets their security groups, links, limits and virtual IPs.
 
 A NIC is in the record before its guest gets it, and until its guest has lost it (decision 91).
 """
@@ -18,6 +18,7 @@ from controlplane.commands.network.nic_groups import (
     with_default_group,
 )
 from controlplane.commands.network.routing import check_floating_ip_kept, with_default_route
+from controlplane.commands.network.virtual_ips import IN_USE, virtual_ip_faults, with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -41,7 +42,7 @@ from shared.derived.states import check_local
 from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import NICS_MAX, NicSpec, Node, Vm
-from shared.parts.attachments import Port
+from shared.parts.attachments import VIRTUAL_IPS_MAX, Port
 from shared.parts.firewall import ADOPTED_IS_UNFILTERED
 from shared.parts.live.changes import ChangeKind, Link
 from shared.parts.nic_places import NicPlaces, with_added_nic, with_port_of_last
@@ -49,7 +50,7 @@ from shared.parts.ovn import is_older
 from shared.text.mac_addresses import mac_fault, plain_mac
 
 NIC_CHANGES = "vm nic add and rm"
-NIC_SETTINGS = "a NIC's link state or rate limit"
+NIC_SETTINGS = "a NIC's link state, rate limit or virtual IPs"
 
 
 class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
@@ -160,6 +161,7 @@ class SetNicLink(Struct, frozen=True, kw_only=True, tag="set_nic_link"):
     nic: str
     link: Link | None = None
     mbit_per_s: int | None = None
+    virtual_ips: tuple[str, ...] | None = None
     groups: SetNicGroups | None = None
     by: Author
 
@@ -180,14 +182,19 @@ class SetNicLink(Struct, frozen=True, kw_only=True, tag="set_nic_link"):
             )
         limit = before.mbit_per_s if self.mbit_per_s is None else self.mbit_per_s
         nic = replace(before, link=self.link or before.link, mbit_per_s=limit)
-        # Another tool may have changed the link of a running guest, so that is always set.
-        if nic == before and not (self.link and has_open_attempt(vm)):
+        changed = with_nic_spec(vm, index, nic)
+        if self.virtual_ips is not None:
+            changed = _with_virtual_ips(transaction, changed, index, self.virtual_ips)
+        # Another tool may have changed the link of a running guest, and an earlier change of its
+        # virtual IPs may have failed. So these are always set.
+        is_repeated = self.link or (self.virtual_ips is not None and port.reserved_ips)
+        if changed == vm and not (is_repeated and has_open_attempt(vm)):
             return vm.id
         check_live_change(transaction, vm, "NICs", plugs=False)
         changed = with_live_change(
             transaction,
             vm,
-            with_nic_spec(vm, index, nic),
+            changed,
             ChangeKind.SET_NIC,
             self.by,
             mac=port.mac,
@@ -195,6 +202,31 @@ class SetNicLink(Struct, frozen=True, kw_only=True, tag="set_nic_link"):
         )
         record_nic(transaction, changed, port, self.by, "set_nic", "nic_changed")
         return vm.id
+
+
+def _with_virtual_ips(transaction: Transaction, vm: Vm, index: int, wanted: tuple[str, ...]) -> Vm:
+    """Raises ValidationFailed with all faults; StateConflict if addresses are only in use."""
+    ports = list(ports_of(vm.id, vm.spec, vm.ports))
+    port = ports[index]
+    faults = tuple(virtual_ip_faults(transaction, vm.tenant, port, wanted, ports, ""))
+    if any(fault.code != IN_USE for fault in faults):
+        raise ValidationFailed(faults)
+    if faults:
+        raise StateConflict("; ".join(fault.message for fault in faults))
+    if wanted == port.virtual_ips:
+        return vm
+    if wanted and port.address is None:
+        raise StateConflict(
+            f"the NIC {port.mac} of {vm.name!r} has no assigned address, so it can already use any"
+        )
+    if len(port.leaving_ips) > VIRTUAL_IPS_MAX and set(wanted) - set(port.reserved_ips):
+        raise StateConflict(
+            f"the node of {vm.name!r} has not confirmed the earlier changes of its virtual IPs: "
+            "repeat the last one, or stop the VM"
+        )
+    leaving = tuple(address for address in port.reserved_ips if address not in wanted)
+    ports[index] = replace(port, virtual_ips=wanted, leaving_ips=leaving)
+    return with_ports(vm, ports)
 
 
 def with_nic_spec(vm: Vm, index: int, nic: NicSpec) -> Vm:

@@ -88,7 +88,9 @@ def released(transaction: Transaction, vm: Vm, by: Author) -> None:
     for port in vm.ports:
         network = transaction.named(Network, port.network_key)
         if network is not None and port.address is not None:
-            reserved = dict.fromkeys((*network.kept, bare_address(port.address)))
+            reserved = dict.fromkeys(
+                (*network.kept, bare_address(port.address), *port.reserved_ips)
+            )
             transaction.put(replace(network, kept=tuple(reserved)))
     transaction.event(
         "vm.released", vm.id, by, tenant=vm.tenant, name=vm.name, domain=vm.domain_name
@@ -214,7 +216,7 @@ def _notes(records: Records, vm: Vm) -> Iterator[str]:
         if port.nat is not None:
             yield f"the network {port.network} stays on {where}, and starts with it"
         if port.address is not None:
-            address = bare_address(port.address)
+            address = " and ".join((bare_address(port.address), *port.reserved_ips))
             yield (
                 f"it keeps {address} in network {port.network}, which is not assigned "
                 "automatically to other VMs"

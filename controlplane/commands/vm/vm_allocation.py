@@ -7,13 +7,15 @@ decided, since addresses may be taken meanwhile.
 from __future__ import annotations
 
 import ipaddress
-from collections.abc import Container, Iterable, Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 from typing import Protocol
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import group_faults
 from controlplane.commands.network.routing import is_in_range, with_default_route
+from controlplane.commands.network.virtual_ips import virtual_ip_faults
 from controlplane.commands.reservations import (
     Reservations,
     address_holders,
@@ -46,11 +48,7 @@ class Library(Reservations, Protocol):
 
     def vm_id_by_mac(self, mac: str) -> str | None: ...
 
-    def vm_id_by_address(self, network: str, address: str) -> str | None: ...
-
     def ovn_nic_count(self) -> int: ...
-
-    def outside_networks(self) -> Iterable[Network]: ...
 
 
 class VmAllocation(Struct, frozen=True):
@@ -150,16 +148,20 @@ def port_of(
                 "a subnet: an administrator can create one (novacron network create)"
             )
             faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
-        return Port(network=nic.network, mac=mac)
+        port = Port(network=nic.network, mac=mac)
+        faults += virtual_ip_faults(library, tenant, port, nic.virtual_ips, others, pointer)
+        return port
     address = None
     if network.subnet is not None:
         in_use = {(p.network_key, bare_address(p.address)) for p in others if p.address is not None}
+        in_use |= {(p.network_key, address) for p in others for address in p.reserved_ips}
+        in_use |= {(network.key, address) for address in nic.virtual_ips}
         faults += _overlaps(network, others, pointer)
         address = _address(library, tenant, network, nic, pointer, in_use, faults)
     elif nic.address is not None:
         message = f"network {network.name!r} does not assign addresses: its guests get them by DHCP"
         faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
-    return Port(
+    port = Port(
         network=network.name,
         mac=mac,
         bridge=network.bridge,
@@ -173,6 +175,8 @@ def port_of(
         dhcp6=network.dhcp6,
         ovn=_ovn_port(network, vm_id, mac),
     )
+    faults += virtual_ip_faults(library, tenant, port, nic.virtual_ips, others, pointer)
+    return replace(port, virtual_ips=nic.virtual_ips)
 
 
 def too_many_ovn_nics(library: Library, new: Sequence[Port], pointer: str) -> Iterator[FieldError]:
@@ -283,6 +287,8 @@ def free_address(
         mine = candidate in network.kept or (network.key, candidate) in in_use
         if mine or library.vm_id_by_address(network.key, candidate) is not None:
             continue
+        if library.vms_with_virtual_ip(network.key, candidate):
+            continue
         is_held = _is_for_routers(library, network, candidate)
         if not is_held and not address_holders(library, network, candidate):
             return f"{candidate}/{ipaddress.ip_network(network.subnet or '').prefixlen}"
@@ -313,10 +319,12 @@ def _why_not(
     holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"
+    for user in library.vms_with_virtual_ip(network.key, str(address)):
+        return "duplicate", f"is a virtual IP of {holder_name(library, tenant, user.id)}"
     if holders := address_holders(library, network, str(address)):
         return "duplicate", f"is used by {reserved_by(library, tenant, holders[0])}"
     if (network.key, str(address)) in in_use:
-        return "duplicate", "another NIC of this VM already has it"
+        return "duplicate", "this VM already has it, on another NIC or as a virtual IP"
     return None
 
 

@@ -152,7 +152,7 @@ def _unsupported(spec: VmSpec) -> Iterator[FieldError]:
         used[f"/spec/disks/{index}/source"] = index > 0 and disk.source is not None
     for index, nic in enumerate(spec.nics):
         used[f"/spec/nics/{index}/link"] = nic.link != "up"
-        for part in ("mac", "address", "groups", "mbit_per_s"):
+        for part in ("mac", "address", "groups", "mbit_per_s", "virtual_ips"):
             used[f"/spec/nics/{index}/{part}"] = bool(getattr(nic, part))
     return (unsupported(pointer) for pointer, is_used in used.items() if is_used)
 

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from controlplane.features.ovn.rows import RowSet, map_of, row_uuid
 from controlplane.features.ovn.wiring import Filter
-from shared.parts.firewall import FirewallRule, IpProtocol
+from shared.parts.firewall import VRRP_GROUPS, FirewallRule, IpProtocol
 
 HEALTH_CHECK_MAC = "02:6e:63:00:00:02"
 
@@ -21,8 +21,11 @@ _PROTOCOLS = {
     IpProtocol.UDP: "udp",
     IpProtocol.ICMP: "icmp",
     IpProtocol.PING: "(icmp4.type == 8 || icmp6.type == 128)",
+    IpProtocol.VRRP: "ip.proto == 112",
+    IpProtocol.ESP: "ip.proto == 50",
     IpProtocol.ANY: "ip",
 }
+_TO_VRRP_GROUP = f"ip.proto == 112 && (ip4.dst == {VRRP_GROUPS[4]} || ip6.dst == {VRRP_GROUPS[6]})"
 # OVN lets the other direction of these two pass by itself.
 _DHCP_REQUEST = "ip4.dst == 255.255.255.255 && udp.src == 68 && udp.dst == 67"
 _HEALTH_CHECK_REPLY = f"eth.dst == {HEALTH_CHECK_MAC} && (tcp || icmp4)"
@@ -41,6 +44,8 @@ def add_filter(rows: RowSet, key: str, group: Filter) -> None:
 def _acls(group: Filter) -> Iterator[_Acl]:
     yield _OUTBOUND, _ALLOW, _DHCP_REQUEST, "allow"
     yield _OUTBOUND, _ALLOW, _HEALTH_CHECK_REPLY, "allow"
+    if any(rule.protocol is IpProtocol.VRRP for rule in group.outbound):
+        yield _OUTBOUND, _ALLOW, _TO_VRRP_GROUP, "allow-related"  # whoever the rule's peer is
     for direction, rules, peer in (
         (_INBOUND, group.inbound, "src"),
         (_OUTBOUND, group.outbound, "dst"),

@@ -17,12 +17,12 @@ from controlplane.commands.network.nic_groups import (
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
 from shared.derived.problems import named
 from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, InUse, NotFound, ValidationFailed
 from shared.model import DEFAULT_TENANT
-from shared.parts.firewall import DEFAULT_GROUP, RULES_MAX, FirewallRule
+from shared.parts.firewall import DEFAULT_GROUP, RULES_MAX, FirewallRule, IpProtocol
 from shared.records.identity import Tenant
 from shared.records.network.security_groups import SecurityGroup
 
@@ -66,6 +66,7 @@ class CreateSecurityGroup(Struct, frozen=True, kw_only=True, tag="create_securit
         require_level(transaction, TOPOLOGY_LEVEL, SECURITY_GROUPS)
         if self.group.tenant != DEFAULT_TENANT:
             transaction.resource(Tenant, self.group.tenant)
+        _check_protocols(transaction, self.group)
         if faults := tuple(rule_faults(transaction, self.group)):
             raise ValidationFailed(faults)
         group_id = make_named(transaction, self.group, self.by)
@@ -96,6 +97,7 @@ class ChangeSecurityGroup(Struct, frozen=True, kw_only=True, tag="change_securit
         if group is None:
             raise NotFound(f"there is no security group {self.name!r}")
         changed = self.applied_to(group)
+        _check_protocols(transaction, changed)
         faults = (
             *self.inbound.faults(group.inbound, "/remove"),
             *self.outbound.faults(group.outbound, "/remove_out"),
@@ -152,6 +154,13 @@ def rule_faults(records: Records, group: SecurityGroup) -> Iterator[FieldError]:
             is_known = peer in ("", DEFAULT_GROUP, group.name)
             if not is_known and group_named(records, group.tenant, peer) is None:
                 yield FieldError(pointer, "not_found", unknown_group(peer))
+
+
+def _check_protocols(transaction: Transaction, group: SecurityGroup) -> None:
+    """Raise UpgradeUnfinished for a rule that release 0.7 would not enforce, and then lose."""
+    for rule in (*group.inbound, *group.outbound):
+        if rule.protocol in (IpProtocol.VRRP, IpProtocol.ESP):
+            require_level(transaction, REVIEW_LEVEL, f"the protocol {rule.protocol.value}")
 
 
 def _bridge_faults(transaction: Transaction, group: SecurityGroup) -> Iterator[FieldError]:

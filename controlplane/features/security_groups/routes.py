@@ -15,7 +15,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/vms/{vm}/nics/{nic}",
         nics.set_nic_groups,
-        "Set the security groups, link state or rate limit of a NIC, named by MAC or network",
+        "Set the groups, link state, rate limit or virtual IPs of a NIC, named by MAC or network",
         plan=nics.plan_nic_groups,
     ),
 )

@@ -7,6 +7,7 @@ from typing import Annotated
 
 from msgspec import UNSET, Meta, Struct, UnsetType
 
+from shared.parts.attachments import VirtualIps
 from shared.parts.firewall import RULES_MAX, GroupNames
 from shared.parts.live.changes import Link, MbitPerS
 from shared.text.names import Name, OneLine
@@ -16,7 +17,8 @@ RuleText = Annotated[
     Meta(
         max_length=100,
         description="PROTOCOL[:PORT[-PORT]][@PEER], such as tcp:22@10.0.0.0/8. PROTOCOL is tcp, "
-        "udp, icmp, ping or any; PEER is a subnet or a security group, by default anywhere",
+        "udp, icmp, ping, vrrp, esp or any; PEER is a subnet or a security group, by default "
+        "anywhere",
     ),
 ]
 RuleTexts = Annotated[tuple[RuleText, ...], Meta(max_length=RULES_MAX)]
@@ -75,13 +77,15 @@ class SecurityGroupList(Struct, frozen=True, kw_only=True):
 class NicPatch(Struct, frozen=True, kw_only=True):
     """Without ``groups``, a guarded overlay NIC gets ``default``, unless it is ``unfiltered``.
 
-    A request with only ``link`` or ``mbit_per_s`` leaves the groups as they are.
+    A request with only ``link``, ``mbit_per_s`` or ``virtual_ips`` leaves the groups as they are.
+    ``virtual_ips`` replace the NIC's present ones.
     """
 
     groups: GroupNames | UnsetType = UNSET
     unfiltered: bool | UnsetType = UNSET
     link: Link | UnsetType = UNSET
     mbit_per_s: MbitPerS | UnsetType = UNSET
+    virtual_ips: VirtualIps | UnsetType = UNSET
 
 
 class CutOffView(Struct, frozen=True, kw_only=True):

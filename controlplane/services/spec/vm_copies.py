@@ -36,6 +36,7 @@ def copied_spec(vm: Vm, names: Collection[str], *, keep_addresses: bool = False)
             nic,
             mac=port.mac if keep_addresses else None,
             address=bare_address(port.address) if keep_addresses and port.address else None,
+            virtual_ips=(),
             # The copy of a NIC from before 0.7 does not get the default group, either.
             unfiltered=bool(effective_groups(nic, port)) != bool(nic.groups) or nic.unfiltered,
         )

@@ -39,6 +39,9 @@ class NicView(Struct, frozen=True, kw_only=True):
     ``allowed`` are the inbound rules of its security ``groups``; without a group, the NIC is
     unfiltered and this is null. ``floating_ip`` leads to the NIC from outside. ``leaving``: it was
     removed, and stays with its ``link`` down until the guest releases it or stops.
+
+    It may also use its ``virtual_ips``. It has given up its ``leaving_ips``, which stay reserved
+    until its node has confirmed that, or the VM has stopped.
     """
 
     network: str
@@ -54,6 +57,8 @@ class NicView(Struct, frozen=True, kw_only=True):
     link: Link = "up"
     mbit_per_s: int = 0
     leaving: bool = False
+    virtual_ips: tuple[str, ...] = ()
+    leaving_ips: tuple[str, ...] = ()
 
 
 class NicList(Struct, frozen=True, kw_only=True):
@@ -152,4 +157,6 @@ def _view(state: ClusterState, vm: Vm, nic: NicSpec, port: Port) -> NicView:
         link=nic.link,
         mbit_per_s=nic.mbit_per_s,
         leaving=port.mac in vm.leaving_nics,
+        virtual_ips=port.virtual_ips,
+        leaving_ips=port.leaving_ips,
     )

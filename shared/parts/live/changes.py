@@ -31,7 +31,7 @@ DIMM_SLOTS = 16
 
 
 class ChangeKind(OpenEnum):
-    """RESOURCES: vCPUs, memory and the CPU limit. SET_NIC: a NIC's link state and rate limit.
+    """RESOURCES: vCPUs, memory and the CPU limit. SET_NIC: a NIC's link, limit and virtual IPs.
 
     OBSERVE replaces a change that was pending in a restored backup, and changes nothing.
     """

@@ -30,7 +30,8 @@ def test_running_guest_grows_and_has_a_nic_added_limited_disconnected_and_remove
     with simulated_site() as site, site.client() as client:
         boot = {"kernel": "tiny-kernel", "initrd": "tiny-initrd", "cmdline": "nova.agent"}
         spec = {**SPEC, "boot": boot, "memory_mib": 256, "max_vcpus": 2, "max_memory_mib": 1024}
-        client.post("/networks", json={"name": "lan", "bridge": "br0"}).raise_for_status()
+        lan = {"name": "lan", "bridge": "br0", "subnet": "10.0.4.0/24"}
+        client.post("/networks", json=lan).raise_for_status()
         client.post("/vms", json={"name": "db", "spec": spec}).raise_for_status()
         page = open_page(site, "/vms/db", ignore_https_errors=True)
         expect(page.locator(".page-head")).to_contain_text("Running")
@@ -48,6 +49,9 @@ def test_running_guest_grows_and_has_a_nic_added_limited_disconnected_and_remove
         press(page, "Limit the NIC in lan")
         submit(page, "Save", {"Mbit per second": "100"})
         expect(row(page, "lan")).to_contain_text("Upat most 100 Mbit/s")
+        press(page, "Virtual IPs of the NIC in lan")
+        submit(page, "Save", {"Virtual IPs": "10.0.4.150"})
+        expect(row(page, "lan")).to_contain_text("virtual IP 10.0.4.150")
         press(page, "Disconnect the NIC in lan")
         submit(page, "Disconnect", {})
         expect(row(page, "lan")).to_contain_text("Downat most 100 Mbit/s")

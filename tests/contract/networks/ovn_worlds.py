@@ -245,6 +245,8 @@ def _flow_of(nic: SwitchPort, packet: Packet) -> str:
         IpProtocol.UDP: ports.format("udp", datagram),
         IpProtocol.PING: "icmp,icmp_type=8",
         IpProtocol.ICMP: "icmp,icmp_type=13",
+        IpProtocol.VRRP: "ip,nw_proto=112",
+        IpProtocol.ESP: "ip,nw_proto=50",
     }[datagram.protocol]
     return f"{transport},{frame},nw_src={datagram.source},nw_dst={datagram.destination},nw_ttl=64"
 

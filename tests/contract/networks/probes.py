@@ -148,12 +148,12 @@ def ping(client: Host, server: Host, version: int = 4) -> bool:
 
 
 @contextlib.contextmanager
-def datagram_stream(client: Host, server: Host, port: int) -> Iterator[list[int]]:
+def datagram_stream(client: Host, server: Host, port: int, version: int = 4) -> Iterator[list[int]]:
     """Send a datagram each millisecond; then the list has the numbers of sent and received ones."""
     counts, done = [0, 0], threading.Event()
     with (
-        server.socket(4, socket.SOCK_DGRAM, port) as receiver,
-        client.socket(4, socket.SOCK_DGRAM) as sender,
+        server.socket(version, socket.SOCK_DGRAM, port) as receiver,
+        client.socket(version, socket.SOCK_DGRAM) as sender,
     ):
         receiver.setblocking(False)
 

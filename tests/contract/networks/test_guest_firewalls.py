@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from agent.hypervisor.port import DomainDefinition, Hypervisor
 from agent.libvirt.settings import BRIDGE_SYSCTLS
-from agent.libvirt.xml.nwfilter import NIC_PREFIX
+from agent.libvirt.xml.nwfilter import NIC_PREFIX, SHARED_VIRTUAL_IPS
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
 from shared.errors import HypervisorError
@@ -169,3 +169,40 @@ async def test_filters_outlast_libvirtd_other_tools_and_a_release(
         assert node.open_ports() == {443}
         libvirtd.virsh("destroy", NAME)
         libvirtd.virsh("undefine", NAME)
+
+
+@pytest.mark.long
+@pytest.mark.libvirt
+async def test_running_nic_gets_virtual_ips_under_its_reference_and_leaves_no_rule(
+    debian_root: Path | None, tmp_path: Path
+) -> None:
+    first, second = "192.0.2.150", "192.0.2.151"
+
+    def having(*addresses: str):
+        plain = definition(nics=(NicSpec(network="lan"),))
+        port = replace(plain.ports[0], guarded=True, address="192.0.2.10/24")
+        return replace(plain, ports=(replace(port, virtual_ips=addresses),))
+
+    def passed() -> set[str]:
+        rules = run(*process.inside, "ebtables", "-t", "nat", "-L")
+        return {ip for ip in (first, second) if f"--arp-ip-src {ip} -j ACCEPT" in rules}
+
+    with libvirt_process(debian_root) as process:
+        async with libvirt_node(process, tmp_path) as node:
+            node.filter_bridges(on=False)  # Only security groups need that.
+            driver = node.driver
+            await driver.define(having())
+            await driver.start(NAME, 1)
+            for wanted in ((first, second), (), (first,)):
+                await driver.firewalls.apply(having(*wanted), migrating=False)
+                assert passed() == {*wanted}
+                assert driver.firewalls.has_filters(NAME) is bool(wanted)
+            assert (node.own_filters(), node.own_filters("--inactive")) == ([False], [True])
+
+            await driver.stop(NAME, 1)
+            await driver.define(replace(having(second), generation=2))
+            await driver.start(NAME, 2)
+            assert (passed(), node.own_filters()) == ({second}, [True])
+            assert "<rule" not in process.virsh("nwfilter-dumpxml", SHARED_VIRTUAL_IPS)
+            await driver.firewalls.apply(having(), migrating=False)
+            assert passed() == set()

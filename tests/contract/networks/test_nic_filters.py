@@ -10,20 +10,28 @@ from pathlib import Path
 
 import libvirt
 import pytest
+from msgspec.structs import replace
 
+from agent.libvirt.node import nic_filters
 from agent.libvirt.node.networks import ensure_filters
 from agent.libvirt.xml.nic_filter import nic_filter_xml
+from agent.libvirt.xml.nwfilter import BY_IPV4, BY_IPV6
 from shared.parts.attachments import Port
-from shared.parts.firewall import FirewallRule, IpProtocol, NicFirewall, parse_rule
+from shared.parts.firewall import VRRP_GROUPS, FirewallRule, IpProtocol, NicFirewall, parse_rule
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process
 from tests.contract.networks import frames, probes
 from tests.contract.networks.probes import Host, answers_bare_syn, connect, passes, ping, tcp, udp
 from tests.lab.commands import run
+from tests.lab.link import wait_until
+from tests.lab.own_network import network_of
 from tests.source_tree import ROOT
 
 pytestmark = pytest.mark.libvirt
 
 VERSIONS = (4, 6)
+VRRP, ESP, GRE = 112, 50, 47
+VIRTUAL = {4: "192.0.2.150", 6: "2001:db8::150"}
+FOREIGN = {4: "192.0.2.151", 6: "2001:db8::151"}
 NAT = """
 <network><name>{0}</name><forward mode='nat'/><bridge name='{0}' stp='off'/>
   <ip address='{1}.1' prefix='24'/></network>
@@ -218,3 +226,83 @@ def test_unfiltered_hosts_lose_nothing_under_a_policy_of_drop(debian_root: Path 
             assert run(*lan.node.inside, "iptables", "-S") == rules
             assert passes(*reversed(idle))
         assert counts[0] == counts[1] > 100
+
+
+def posing(host: Host, addresses: dict[int, str]) -> Host:
+    host.run(f"ip address add {addresses[4]}/24 dev eth0")
+    host.run(f"ip address add {addresses[6]}/64 dev eth0 nodad")
+    return replace(host, addresses=addresses)
+
+
+def arrives(sender: Host, receiver: Host, protocol: int, version: int, *, group: bool) -> bool:
+    """Return whether a packet of an IP protocol arrives, sent to VRRP's group or to the host."""
+    family = socket.AF_INET if version == 4 else socket.AF_INET6
+    with network_of(sender.pid):
+        sending = socket.socket(family, socket.SOCK_RAW, protocol)
+    with network_of(receiver.pid):
+        receiving = socket.socket(family, socket.SOCK_RAW, protocol)
+        index = socket.if_nametoindex("eth0").to_bytes(4, "little")
+        joined = socket.inet_pton(family, VRRP_GROUPS[version])
+        if version == 4:
+            receiving.setsockopt(socket.SOL_IP, socket.IP_ADD_MEMBERSHIP, joined + bytes(4) + index)
+        else:
+            receiving.setsockopt(socket.IPPROTO_IPV6, socket.IPV6_JOIN_GROUP, joined + index)
+    with sending, receiving, contextlib.suppress(TimeoutError):
+        sending.setsockopt(socket.SOL_SOCKET, socket.SO_BINDTODEVICE, b"eth0")
+        sending.bind((sender.addresses[version], 0))
+        receiving.settimeout(probes.DROPPED_AFTER_S)
+        to = VRRP_GROUPS[version] if group else receiver.addresses[version]
+        sending.sendto(bytes.fromhex("0400040000080000"), (to, 0))  # also a valid UDP header
+        return bool(receiving.recv(99))
+    return False
+
+
+@pytest.mark.long
+@pytest.mark.parametrize(("version", "number"), [(4, 30), (6, 40)])
+def test_shared_filter_gets_a_virtual_ip_without_a_gap(lan: Lan, version: int, number: int) -> None:
+    guest, stranger = lan.host(number), lan.host(number + 1)
+    for host in (guest, stranger):
+        binding = probes.BINDING.format(port=host.port, mac=host.mac, name="NAME")
+        name, own = (BY_IPV4, BY_IPV6)[version == 6], host.addresses[version]
+        reference = f"'{name}'><parameter name='IP' value='{own}'/></filterref>"
+        lan.connection.nwfilterBindingCreateXML(binding.replace("'NAME'/>", reference))
+    virtual, foreign = posing(guest, VIRTUAL), posing(guest, FOREIGN)
+    wait_until(lambda: udp(guest, lan.peer, 53, version), "the neighbour")
+
+    for wanted in ((VIRTUAL[version],), ()):
+        with (
+            probes.datagram_stream(guest, lan.peer, 54, version) as own_packets,
+            probes.datagram_stream(foreign, lan.peer, 55, version) as forged,
+        ):
+            nic_filters._share(lan.connection, {guest.mac: wanted})
+        assert (own_packets[0] == own_packets[1] > 10, forged[1]) == (True, 0)
+        ensure_filters(lan.connection)  # as at an agent's start
+        assert udp(virtual, lan.peer, 53, version) is bool(wanted)
+        with probes.datagram_stream(posing(stranger, VIRTUAL), lan.peer, 56, version) as stolen:
+            assert not udp(foreign, lan.peer, 53, version)
+        assert stolen[1] == 0
+        stranger.run(f"ip address flush dev eth0 to {VIRTUAL[version]}")
+    guest.run("ip address flush dev eth0")
+
+
+@pytest.mark.long
+def test_vrrp_and_esp_pass_only_by_their_rules(lan: Lan) -> None:
+    guest, peer = lan.guest, lan.peer
+    packets = {"vrrp": (VRRP, True), "esp": (ESP, False), "gre": (GRE, False), "udp": (17, True)}
+
+    def passing(sender: Host, receiver: Host, version: int) -> set[str]:
+        return {
+            name
+            for name, (protocol, group) in packets.items()
+            if arrives(sender, receiver, protocol, version, group=group)
+        }
+
+    for version in VERSIONS:
+        udp(peer, guest, 53, version)  # finds the neighbour
+    assert passing(peer, guest, 4) == passing(peer, guest, 6) == {*packets}
+    lan.allow(["vrrp", "esp"])
+    assert passing(peer, guest, 4) == passing(peer, guest, 6) == {"vrrp", "esp"}
+    assert not arrives(guest, peer, VRRP, 4, group=True)
+    lan.allow(["vrrp@192.0.2.99", "vrrp@2001:db8::20"], ["vrrp@192.0.2.20"])
+    assert (passing(peer, guest, 4), passing(peer, guest, 6)) == (set(), {"vrrp"})
+    assert passing(guest, peer, 4) == {"vrrp"}

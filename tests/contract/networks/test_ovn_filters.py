@@ -85,6 +85,23 @@ async def test_changed_rules_open_their_ports_and_no_others(ovn: World) -> None:
         assert await passing(ovn) == [*SERVICES]
 
 
+async def test_vrrp_and_esp_pass_only_by_their_rules(ovn: World) -> None:
+    async def arrives(protocol: IpProtocol, address: str, mac: str) -> bool:
+        packet = Packet(mac, datagram=Datagram(NICS[RED_1].address, address, protocol))
+        return RED_2 in await ovn.send(RED_1, NICS[RED_1], packet)
+
+    unicast = (NICS[RED_2].address, NICS[RED_2].mac)
+    sender = group(RED_1, outbound=(f"vrrp@{NICS[RED_2].address}", "esp"))
+    async with connected(ovn) as central:
+        for rule in ("vrrp", "esp"):
+            await taken_in(central, Rewiring(policy={"lb": group(RED_2, rule), "own": sender}))
+            assert await passing(ovn) == []
+            assert await arrives(IpProtocol.ESP, *unicast) is (rule == "esp")
+            for to in (unicast, ("224.0.0.18", "01:00:5e:00:00:12")):
+                if to is unicast or not isinstance(ovn, SimulatedWorld):  # It has no multicast.
+                    assert await arrives(IpProtocol.VRRP, *to) is (rule == "vrrp")
+
+
 async def test_inbound_rules_match_subnets_and_the_groups_of_a_nic_add_up(ovn: World) -> None:
     web = group(RED_2, "tcp:22@10.0.0.8/30", "udp:22@10.0.0.12/30", "any@fd00::/8")
     async with connected(ovn) as central:

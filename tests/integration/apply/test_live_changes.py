@@ -162,3 +162,20 @@ def test_what_a_guest_cannot_take_needs_a_stop(web):
         effects({"nics": [{"network": "lan"}, {"network": "dmz", "slot": 192}]}),
     ):
         assert stops == [Effect.STOP]
+
+
+def test_virtual_ips_change_by_command_and_by_file(team):
+    run(team, "network create prod --bridge br0 --subnet 10.0.4.0/24")
+    team.write(VM.replace("network: lan", "network: prod, virtual_ips: [10.0.4.150]"))
+    team.apply()
+    assert "virtual IP 10.0.4.150" in run(team, "vm show web")
+    both = "--virtual-ip 10.0.4.151 --virtual-ip 10.0.4.152"
+    assert "virtual IPs 10.0.4.151, 10.0.4.152" in run(team, f"vm nic set web prod {both}")
+    assert run(team, "vm nic ls web").split()[-1] == "10.0.4.151,10.0.4.152"
+    assert "no virtual IPs" in run(team, "vm nic set web prod --no-virtual-ip")
+
+    team.apply()
+
+    assert team.get("/vms/web/nics")["items"][0]["virtual_ips"] == ["10.0.4.150"]
+    assert team.get("/vms/web")["status"]["generation"] == 1
+    team.assert_no_drift()

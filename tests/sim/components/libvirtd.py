@@ -346,8 +346,9 @@ class Libvirtd:
                     for port in domain.ports
                     for address in filter(None, (port.address, port.mac))
                 )
+                virtual = tuple(sorted(self._state.virtual_ips.get(vm_id, ())))
                 seen = HardwareSeen(
-                    self.node, vm_id, domain.generation, hardware_of(domain), addresses
+                    self.node, vm_id, domain.generation, hardware_of(domain), addresses, virtual
                 )
                 self._hardware[vm_id] = seen
                 if known.get(vm_id) != seen:

@@ -27,6 +27,11 @@ CASES: list[tuple[str, tuple[SimEvent, ...], SimEvent]] = [
     ("guest_has_no_more_than_its_record", (), GROWN),
     ("guest_has_no_more_than_its_record", (), commit(4, VM)),
     ("nic_has_one_guest", (), OTHER),
+    (
+        "virtual_ip_has_one_tenant",
+        (replace(SEEN, addresses=("10.0.0.9/24 in lan",)),),
+        replace(OTHER, addresses=(), virtual_ips=("10.0.0.9",)),
+    ),
     ("link_stays_down", (SET_DOWN,), replace(SEEN, node="b", generation=2)),
     ("link_stays_down", (SET_DOWN, commit(5, UP)), SEEN),
 ]

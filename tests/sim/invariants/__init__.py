@@ -67,8 +67,8 @@ I45 deleted VMs           kept_files_await_their_purge, live_files_are_never_pur
                           retention_is_served; at rest: deletions_have_settled
 I46 exports               export_is_the_disk, export_keeps_checkpoints, capture_is_all_or_nothing;
                           at rest: export_leftovers
-I47 live changes          guest_has_no_more_than_its_record, nic_has_one_guest, link_stays_down;
-                          at rest: changes_have_settled
+I47 live changes          guest_has_no_more_than_its_record, nic_has_one_guest, link_stays_down,
+                          virtual_ip_has_one_tenant; at rest: changes_have_settled
 I48 direct copies         checkpoint_names_no_used_file; at rest: CopyTrouble.complaints
 I49 newer QEMUs           connections_need_two_new_qemus
 I50 files of backups      download_is_the_file, helpers_are_counted, browsed_backup_is_kept,
@@ -238,6 +238,7 @@ INVARIANTS: tuple[Invariant, ...] = (
     live_changes.guest_has_no_more_than_its_record,
     live_changes.nic_has_one_guest,
     live_changes.link_stays_down,
+    live_changes.virtual_ip_has_one_tenant,
     tpms.guest_finds_its_secret,
     tpms.recorded_tpm_never_goes_back,
     tpms.generation_id_follows_reverts,

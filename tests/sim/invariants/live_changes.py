@@ -45,6 +45,35 @@ def nic_has_one_guest(before: Replay, event: SimEvent) -> Iterator[str]:
                 yield f"{event.vm_id} and {other.vm_id} both run with {address}"
 
 
+def virtual_ip_has_one_tenant(before: Replay, event: SimEvent) -> Iterator[str]:
+    """I47: Records give a virtual IP to one tenant, and no guest can use another's address."""
+    if isinstance(event, Committed):
+        written = {record_id: record for _, record_id, record in event.records}
+        for vm in (vm for vm in written.values() if isinstance(vm, Vm) and _virtual_ips(vm)):
+            for other in (before.vms | written).values():
+                if isinstance(other, Vm) and other.tenant != vm.tenant:
+                    for address in sorted(_virtual_ips(vm) & _virtual_ips(other)):
+                        yield f"{vm.id} and {other.id}, of another tenant, both have {address}"
+    elif isinstance(event, HardwareSeen) and not _is_disowned(before, event):
+        for seen in before.hardware.guests.values():
+            if seen.vm_id != event.vm_id and not _is_disowned(before, seen):
+                yield from _usurped(before, event, seen)
+                yield from _usurped(before, seen, event)
+
+
+def _virtual_ips(vm: Vm) -> set[str]:
+    return {f"{ip} in {nic.network}" for nic in vm.spec.nics for ip in nic.virtual_ips}
+
+
+def _usurped(replay: Replay, user: HardwareSeen, other: HardwareSeen) -> Iterator[str]:
+    """The workload has virtual IPs in only one network, whose subnet no other one has."""
+    tenants = {vm.tenant for seen in (user, other) if (vm := replay.vms.get(seen.vm_id))}
+    own = {address.partition("/")[0] for address in other.addresses}
+    for address in user.virtual_ips:
+        if address in own or (len(tenants) > 1 and address in other.virtual_ips):
+            yield f"{user.vm_id} can use {address}, which {other.vm_id} has"
+
+
 def link_stays_down(before: Replay, event: SimEvent) -> Iterator[str]:
     """I47: A link that was set down is down in every guest, until a user sets it up."""
     if not isinstance(event, HardwareSeen) or _is_disowned(before, event):
@@ -68,6 +97,8 @@ def changes_have_settled(replay: Replay) -> Iterator[str]:
         recorded += tuple((port.mac, nic.link, nic.mbit_per_s) for port, nic in nics)
         found = (has.vcpus, has.memory_mib, has.cpu_limit)
         found += tuple((nic.mac, nic.link, nic.mbit_per_s) for nic in has.nics)
+        recorded += tuple(sorted({ip for nic in vm.spec.nics for ip in nic.virtual_ips}))
+        found += seen.virtual_ips
         if found != recorded:
             yield f"{vm.id} runs with {found}, and its record says {recorded}"
 

@@ -236,6 +236,7 @@ class HardwareSeen(Struct, frozen=True):
     """A guest that can grow has begun to run on a node, or was changed there.
 
     ``addresses`` are the MACs and IP addresses of its NICs, each with its network.
+    ``virtual_ips`` also pass its node's anti-spoofing.
     """
 
     node: str
@@ -243,6 +244,7 @@ class HardwareSeen(Struct, frozen=True):
     generation: int
     hardware: LiveHardware
     addresses: tuple[str, ...] = ()
+    virtual_ips: tuple[str, ...] = ()
 
 
 class MemoryResumed(Struct, frozen=True):

@@ -169,6 +169,7 @@ REVERTS = replace(NO_LOSSES, reverts_every=1, operations=12, faults=0, duration_
 BATCHES = replace(NO_LOSSES, batches_every=1, operations=12, faults=0, duration_s=150.0)
 MEMORY = replace(NO_LOSSES, memory_every=1, operations=12, faults=0, duration_s=120.0)
 LIVE = replace(NO_LOSSES, live_changes_every=1, operations=4, faults=0, duration_s=200.0)
+VIRTUAL_IPS = replace(LIVE, live_changes_every=0, virtual_ips_every=1)
 UNDELETES = replace(NO_LOSSES, undeletes_every=1, operations=4, faults=0, duration_s=150.0)
 REBALANCES = replace(NO_LOSSES, rebalances_every=1, operations=4, faults=0, duration_s=20.0)
 TPMS = replace(
@@ -365,6 +366,16 @@ PLANTED: tuple[PlantedBug, ...] = (
         live_changes.link_stays_down,
         first=2,
         among=replace(LIVE, losses=LossSettings(count=3)),
+    ),
+    PlantedBug(
+        hot_plugging.virtual_ip_is_given_to_two_tenants,
+        live_changes.virtual_ip_has_one_tenant,
+        among=VIRTUAL_IPS,
+    ),
+    PlantedBug(
+        hot_plugging.virtual_ip_is_freed_too_early,
+        live_changes.virtual_ip_has_one_tenant,
+        among=VIRTUAL_IPS,
     ),
     PlantedBug(copies_are_not_flushed, moves.owner_has_the_files, among=STOPPED_MOVES),
     PlantedBug(

@@ -14,8 +14,9 @@ from agent.hypervisor.port import DomainDefinition
 from agent.vm import starts
 from agent.vm.live_changes import LiveChanges
 from controlplane.commands.live.changes import with_live_report
+from controlplane.commands.network import virtual_ips
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm import reports
+from controlplane.commands.vm import nics, reports
 from shared.messages.protocol import Desired, VmReport
 from shared.model import Vm
 from shared.parts.live.changes import LiveChange, LiveHardware
@@ -63,4 +64,29 @@ def link_is_up_after_an_ha_restart() -> Iterator[None]:
         return definition_of(desired, generation)
 
     with patch.object(starts, "definition_of", define):
+        yield
+
+
+@contextmanager
+def virtual_ip_is_given_to_two_tenants() -> Iterator[None]:
+    """Whoever asks for a virtual IP is taken for the tenant that has it."""
+    why_taken = virtual_ips._why_taken
+
+    def ask(records: Any, tenant: str, network: Any, address: str) -> str:
+        users = records.vms_with_virtual_ip(network.key, address)
+        return why_taken(records, users[0].tenant if users else tenant, network, address)
+
+    with patch.object(virtual_ips, "_why_taken", ask):
+        yield
+
+
+@contextmanager
+def virtual_ip_is_freed_too_early() -> Iterator[None]:
+    """A virtual IP is free as soon as its NIC's record lacks it."""
+    change = nics._with_virtual_ips
+
+    def forget(*arguments: Any) -> Vm:
+        return virtual_ips.without_leaving_ips(change(*arguments))
+
+    with patch.object(nics, "_with_virtual_ips", forget):
         yield

@@ -1,16 +1,19 @@
-"""Real guests with security groups on a bridge and a NAT network, through migrations and kills."""
+"""Real guests with security groups or virtual IPs, through migrations, kills and failovers."""
 
 from __future__ import annotations
 
 import os
 import re
+import shutil
 import signal
 import socket
+import subprocess
 import threading
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import ExitStack, closing, contextmanager, suppress
 from functools import partial
+from pathlib import Path
 
 import libvirt
 import pytest
@@ -23,10 +26,10 @@ from controlplane.cli.core.errors import ApiProblem
 from controlplane.cli.vm.state import node_of
 from shared.model import BootSpec, NicSpec, VmSpec
 from tests.contract.networks.probes import Host, ping
-from tests.lab import runtime
+from tests.lab import layout, runtime
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
-from tests.lab.guests.guest_image import QUICK_BOOT
+from tests.lab.guests.guest_image import INITRD_NAME, QUICK_BOOT
 from tests.lab.guests.obeying_guest import AGENT_LIMIT_S, CMDLINE, MEMORY_MIB, ObeyingGuest
 from tests.lab.layout import GUEST_BRIDGE, GUEST_SUBNET, LabError, replica_address
 from tests.lab.link import wait_until
@@ -37,6 +40,7 @@ from tests.lab.outside_host import OUTSIDE_ADDRESS, outside_host
 from tests.lab.own_network import network_of
 from tests.lab.state import agent_program, anchor_program, libvirtd_program
 from tests.lab.story import NewVm
+from tests.source_tree import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -51,6 +55,9 @@ ECHO, CLOSED, FIRST_IDLE = 80, 22, 8000
 LIST_RULES = "iptables -S && ip6tables -S && ebtables -t nat -L"
 TEMPORARY_CHAIN = re.compile(r"[FH][JP]-vnet|libvirt-[JP]-vnet")
 QUIETLY = ">/dev/null 2>&1 &"
+KEEPALIVED = "/usr/sbin/keepalived"
+VIP = f"{GUEST_SUBNET}.150"
+OWN = {"lb-1": f"{GUEST_SUBNET}.101", "lb-2": f"{GUEST_SUBNET}.102", "third": f"{GUEST_SUBNET}.103"}
 
 
 class Site:
@@ -373,3 +380,98 @@ def test_guest_on_a_nat_network_gets_its_address_and_reaches_only_what_is_allowe
         guest.run("udhcpc -f -q -n -i eth0 -s /lease; ip route add default via 192.168.150.1")
         assert "192.168.150.2/24" in guest.run("ip address show dev eth0")
         guest.run(f"ping -c 1 -W 20 {outside} && ! ping -c 1 -W 2 192.168.150.1")
+
+
+def add_keepalived(root: Path) -> None:
+    """Append the program, its libraries and the manual's configuration to the guests' initrd."""
+    for file in (KEEPALIVED, *re.findall(r"(/\S+) \(0x", run("ldd", KEEPALIVED))):
+        (root / file[1:]).parent.mkdir(parents=True, exist_ok=True)
+        shutil.copy(file, root / file[1:])
+    manual = (ROOT / "docs/virtual-ips.md").read_text()
+    (example,) = re.findall(r"```text\n(vrrp_instance.*?)```", manual, re.DOTALL)
+    (root / "keepalived.conf").write_text(example.replace("10.0.4.150", VIP))
+    pack = "find . -mindepth 1 | cpio --create --format=newc --quiet | gzip -1"
+    archive = subprocess.run(("sh", "-c", pack), cwd=root, capture_output=True, check=True).stdout
+    with (layout.STATE_DIR / "artefacts" / INITRD_NAME).open("ab") as initrd:
+        initrd.write(bytes(-initrd.tell() % 4) + archive)
+
+
+def start_keepalived(site: Site, name: str, priority: int) -> None:
+    site.guest(name).run(
+        f"sed -i 's/priority .*/priority {priority}/' /keepalived.conf; "
+        f"{KEEPALIVED} --vrrp -n -l -f /keepalived.conf >/keepalived.log 2>&1 </dev/null &"
+    )
+
+
+def served_by(site: Site) -> str:
+    """Return the guest that answers the outside host at the virtual IP, if one does."""
+    if ping(site.outside, Host(0, "", "", {4: VIP})):
+        neighbour = site.outside.run(f"ip neighbour show {VIP}").stdout
+        return next(name for name in OWN if site.api.vm(name).status.nics[0].mac in neighbour)
+    return ""
+
+
+def holders(site: Site) -> set[str]:
+    return {name for name in ("lb-1", "lb-2") if VIP in site.guest(name).run("ip address")}
+
+
+def can_send_from(site: Site, name: str, address: str) -> bool:
+    with suppress(LabError):
+        site.guest(name).run(f"ping -c 2 -W 3 -I {address} {OUTSIDE_ADDRESS}")
+        return True
+    return False
+
+
+def until(look: Callable[[], object], expected: object) -> None:
+    wait_until(lambda: look() == expected, f"{look} to be {expected}", limit_s=2 * LIMIT_S)
+
+
+def test_keepalived_fails_over_and_a_third_guest_cannot_use_its_address(tmp_path: Path) -> None:
+    with new_site(2) as site:
+        add_keepalived(tmp_path)
+        command = Novacron(site.lab.state())
+        serving, holding = partial(served_by, site), partial(holders, site)
+
+        def novacron(line: str) -> None:
+            print(command(*line.split()))
+
+        for node in ("n1", "n2"):
+            site.filter_bridges(node)
+        novacron(f"network create prod --bridge {GUEST_BRIDGE} --subnet {GUEST_SUBNET}.0/24")
+        for (name, address), node in zip(OWN.items(), ("n1", "n2", "n1"), strict=True):
+            nic = NicSpec(network="prod", address=address)
+            site.create(name, node, nic, f"{CMDLINE} nova.address={address}/24")
+        for name in OWN:
+            site.guest(name).wait_for_agent(2 * AGENT_LIMIT_S)
+
+        with no_ping_lost(site, OWN["lb-1"]), no_ping_lost(site, OWN["third"]):
+            for name in ("lb-1", "lb-2"):
+                novacron(f"vm nic set {name} prod --virtual-ip {VIP}")
+        start_keepalived(site, "lb-1", 150)
+        until(serving, "lb-1")
+        start_keepalived(site, "lb-2", 100)
+
+        site.guest("third").run(f"ip address add {VIP}/32 dev eth0")
+        site.guest("third").run(f"arping -U -c 2 -I eth0 -s {VIP} {VIP} || true")
+        assert can_send_from(site, "third", OWN["third"])
+        assert not can_send_from(site, "third", VIP)
+        until(serving, "lb-1")
+        with pytest.raises(LabError, match="is the address of 'lb-1'"):
+            novacron(f"vm nic set third prod --virtual-ip {OWN['lb-1']}")
+
+        novacron("vm migrate lb-2 --to n1")
+        site.guest("lb-1").run("killall keepalived")
+        until(serving, "lb-2")
+        start_keepalived(site, "lb-1", 150)
+        until(holding, {"lb-1"})
+
+        novacron("security-group create lb --allow ping")
+        novacron("vm nic set lb-2 prod --group lb")
+        until(holding, {"lb-1", "lb-2"})  # It hears no advertisements.
+        novacron(f"security-group set lb --allow vrrp@{GUEST_SUBNET}.0/24")
+        until(holding, {"lb-1"})
+
+        novacron("vm nic set lb-1 prod --no-virtual-ip")
+        assert (holding(), can_send_from(site, "lb-1", VIP)) == ({"lb-1"}, False)
+        novacron("vm stop lb-1")
+        until(serving, "lb-2")

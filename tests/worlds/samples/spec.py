@@ -28,7 +28,15 @@ SPEC = model.VmSpec(
             limits=spec_parts.IoLimits(iops=1000, mib_per_s=100),
         ),
     ),
-    nics=(model.NicSpec(network="lan", mac="52:54:00:00:00:01", address="10.0.4.17", slot=192),),
+    nics=(
+        model.NicSpec(
+            network="lan",
+            mac="52:54:00:00:00:01",
+            address="10.0.4.17",
+            slot=192,
+            virtual_ips=("10.0.4.150",),
+        ),
+    ),
     placement=spec_parts.PlacementSpec(
         node_labels={"zone": "a"},
         node_rules=(

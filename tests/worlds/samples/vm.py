@@ -48,6 +48,8 @@ PORT = attachments.Port(
     network="lan",
     mac="52:54:00:00:00:01",
     bridge="br0",
+    virtual_ips=("10.0.4.150",),
+    leaving_ips=("10.0.4.151",),
     vlan=20,
     trunk="20,30-39",
     nat=attachments.NatFacts(subnet="10.0.4.0/24", gateway="10.0.4.1"),

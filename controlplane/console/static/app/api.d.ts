@@ -5524,13 +5524,15 @@ export type NicModelInput = "e1000" | "e1000e" | "virtio-net" | "vmxnet3";
 
 /**
  * Without `groups`, a guarded overlay NIC gets `default`, unless it is `unfiltered`. A request
- * with only `link` or `mbit_per_s` leaves the groups as they are.
+ * with only `link`, `mbit_per_s` or `virtual_ips` leaves the groups as they are. `virtual_ips`
+ * replace the NIC's present ones.
  */
 export interface NicPatchInput {
   groups?: string[];
   unfiltered?: boolean;
   link?: "down" | "up";
   mbit_per_s?: number;
+  virtual_ips?: string[];
 }
 
 /**
@@ -5539,7 +5541,8 @@ export interface NicPatchInput {
  * `slot`: 192 makes it ens192. `groups` are the tenant's security groups that filter its
  * traffic. Without any, a new guarded NIC in an overlay network gets the group `default`, unless
  * it is `unfiltered`. With `link` down, it has no carrier. `mbit_per_s` limits each direction; 0
- * for no limit.
+ * for no limit. `virtual_ips` are further addresses from its network's range that it may use,
+ * and that other NICs of the tenant may share.
  */
 export interface NicSpec {
   network: string;
@@ -5550,6 +5553,7 @@ export interface NicSpec {
   unfiltered: boolean;
   link: "down" | "up";
   mbit_per_s: number;
+  virtual_ips: string[];
 }
 
 /**
@@ -5558,7 +5562,8 @@ export interface NicSpec {
  * `slot`: 192 makes it ens192. `groups` are the tenant's security groups that filter its
  * traffic. Without any, a new guarded NIC in an overlay network gets the group `default`, unless
  * it is `unfiltered`. With `link` down, it has no carrier. `mbit_per_s` limits each direction; 0
- * for no limit.
+ * for no limit. `virtual_ips` are further addresses from its network's range that it may use,
+ * and that other NICs of the tenant may share.
  */
 export interface NicSpecInput {
   network: string;
@@ -5569,6 +5574,7 @@ export interface NicSpecInput {
   unfiltered?: boolean;
   link?: "down" | "up";
   mbit_per_s?: number;
+  virtual_ips?: string[];
 }
 
 /**
@@ -5588,7 +5594,8 @@ export interface NicStatusView {
  * it has them from cloud-init, or from its administrator. `allowed` are the inbound rules of its
  * security `groups`; without a group, the NIC is unfiltered and this is null. `floating_ip`
  * leads to the NIC from outside. `leaving`: it was removed, and stays with its `link` down until
- * the guest releases it or stops.
+ * the guest releases it or stops. It may also use its `virtual_ips`. It has given up its
+ * `leaving_ips`, which stay reserved until its node has confirmed that, or the VM has stopped.
  */
 export interface NicView {
   network: string;
@@ -5604,6 +5611,8 @@ export interface NicView {
   link: "down" | "up";
   mbit_per_s: number;
   leaving: boolean;
+  virtual_ips: string[];
+  leaving_ips: string[];
 }
 
 /** The empty body of an action without parameters. */

@@ -89,6 +89,7 @@ def _left_behind(vm: Vm, exported: set[str]) -> Iterator[str]:
         "passthrough devices": spec.devices,
         "cloud-init data": vm.seed,
         "assigned addresses": any(port.address for port in vm.ports),
+        "virtual IPs": any(nic.virtual_ips for nic in spec.nics),
         "security groups": any(nic.groups for nic in spec.nics),
         "links that are down: those NICs are connected": any(n.link != "up" for n in spec.nics),
         "maximum sizes": spec.max_vcpus or spec.max_memory_mib,

@@ -42,6 +42,7 @@ from shared.derived.quotas import MEASURES, amounts_of
 from shared.errors import CellRefused, FieldError, FieldErrors, NovacronError
 from shared.journals.peers import Arrival, Counterpart, Transit, TransitStage
 from shared.model import SCHEMA_LEVEL, Node, Vm, VmSpec
+from shared.parts.attachments import VirtualIps
 from shared.parts.spec_parts import Cdrom
 from shared.records.identity import Tenant
 from shared.records.pools import Pool
@@ -277,7 +278,8 @@ def _check_description(found: wire.Description, spec: VmSpec) -> None:
         raise ValueError("its volumes are not its disks")
     for address in filter(None, (a for p in found.ports for a in (p.address, p.gateway))):
         ipaddress.ip_interface(address)
-    for address in found.addresses:
+    msgspec.convert([port.virtual_ips for port in found.ports], list[VirtualIps])
+    for address in (*found.addresses, *(ip for port in found.ports for ip in port.virtual_ips)):
         ipaddress.ip_address(address)
     places = found.nic_places
     numbers = (*places.gaps, *places.added, *places.ports, *places.ports.values())

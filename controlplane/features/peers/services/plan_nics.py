@@ -11,6 +11,7 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import default_group, effective_groups, group_named
+from controlplane.commands.network.virtual_ips import free_virtual_ips
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.vm.vm_allocation import port_of
@@ -58,10 +59,15 @@ class NicPlan:
         kept = next((old for old in olds if self._port(replace(nic, address=old)).address), None)
         port = self._port(replace(nic, address=kept))
         nic = replace(nic, address=port.address and bare_address(port.address))
+        free = free_virtual_ips(self._records, self._vm.tenant, port, was.virtual_ips, self._ports)
+        nic, port = replace(nic, virtual_ips=free), replace(port, virtual_ips=free)
         self._ports.append(port)
         if nic.network != was.network:
             self.changes.append(f"NIC {nic.mac} moves from network {was.network} to {nic.network}")
         told = [*self._addresses(was, port, olds, kept), *self._filters(nic, was, port)]
+        if lost := ", ".join(ip for ip in was.virtual_ips if ip not in free):
+            why = f"{port.network} cannot reserve the virtual IP {lost} for it here"
+            told.append(("virtual_ip_lost", f"{why}: set another one, also in the guest"))
         # Anti-spoofing keeps a guest off another VM's address. Without it, only the link does.
         if was.address and not port.guarded and any(code == "address_in_use" for code, _ in told):
             nic = replace(nic, link="down")
@@ -105,7 +111,7 @@ class NicPlan:
             for vm in self._records.all_of(Vm)
             if not is_deleted(vm) and vm.domain_uuid != self._found.domain_uuid
             if any(p.network_key == port.network_key for p in ports_of(vm.id, vm.spec, vm.ports))
-            for address in addresses_of(vm)
+            for address in (*addresses_of(vm), *(ip for p in vm.ports for ip in p.reserved_ips))
         }
 
     def _filters(self, nic: NicSpec, was: Port, port: Port) -> Iterator[tuple[str, str]]:

@@ -215,7 +215,7 @@ def _request(
 ) -> CreateVm:
     """The standby VM keeps its MACs, and the rules that would keep a clone off its node."""
     spec, places = replace(original.spec, power=Power.RUNNING), original.nic_places
-    nics = [replace(nic, mac=None, address=None) for nic in spec.nics]
+    nics = [replace(nic, mac=None, address=None, virtual_ips=()) for nic in spec.nics]
     if journal.label:
         for index in reversed(range(len(nics))):
             if original.ports[index].network not in journal.networks:

@@ -1,4 +1,4 @@
-"""Sets the security groups, link state and rate limit of a NIC."""
+"""Sets the security groups, link state, rate limit and virtual IPs of a NIC."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from controlplane.commands.network.nic_groups import (
     effective_groups,
     group_faults,
 )
+from controlplane.commands.network.virtual_ips import virtual_ip_faults
 from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.commands.vm.nics import (
     NIC_SETTINGS,
@@ -64,7 +65,8 @@ def _change(
     index, by = nic_index(vm, nic), principal.author
     port, wanted = ports_of(vm.id, vm.spec, vm.ports)[index], vm.spec.nics[index]
     link, limit = patch.link or None, None if patch.mbit_per_s is UNSET else patch.mbit_per_s
-    sets_link = link is not None or limit is not None
+    addresses = None if patch.virtual_ips is UNSET else patch.virtual_ips
+    sets_link = link is not None or limit is not None or addresses is not None
     if sets_link:
         require_level(context.state, REVIEW_LEVEL, NIC_SETTINGS)
     groups, faults = None, list[FieldError]()
@@ -86,12 +88,19 @@ def _change(
         limited = with_nic_spec(vm, index, replace(vm.spec.nics[index], mbit_per_s=limit))
         faults += limit_faults(context, principal, vm, limited, "/mbit_per_s")
     if faults:
+        faults += virtual_ip_faults(context.state, vm.tenant, port, addresses or (), vm.ports, "")
         raise ValidationFailed(tuple(faults))
     change = NicChange(vm, index, effective_groups(wanted, port))
     if groups is not None and not sets_link:
         return change, groups
     return change, SetNicLink(
-        vm_id=vm.id, nic=nic, link=link, mbit_per_s=limit, groups=groups, by=by
+        vm_id=vm.id,
+        nic=nic,
+        link=link,
+        mbit_per_s=limit,
+        virtual_ips=addresses,
+        groups=groups,
+        by=by,
     )
 
 

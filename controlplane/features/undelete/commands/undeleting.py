@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from controlplane.commands.expiry import ExpiryPatch, with_changed_expiry
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.network.routing import floating_target, with_default_route
+from controlplane.commands.network.virtual_ips import free_virtual_ips
 from controlplane.commands.operations import UNDELETE, delete_unused_seeds, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import UNRECORDED_VM, holder_name
@@ -289,7 +290,7 @@ def _connected(
 
     def connect(mac: str, wanted: str | None) -> tuple[Port, list[FieldError]]:
         faults: list[FieldError] = []
-        asked = replace(nic, mac=mac, address=wanted)
+        asked = replace(nic, mac=mac, address=wanted, virtual_ips=())
         port = port_of(transaction, vm.tenant, vm.id, asked, mac, others, "", faults)
         if port.ovn is not None:
             faults += too_many_ovn_nics(transaction, (*others, port), "")
@@ -314,7 +315,9 @@ def _connected(
         new = "none" if port.address is None else bare_address(port.address)
         notes.append(f"its address {address} is no longer available, so it gets {new}")
         nic = replace(nic, address=None)
-    return nic, port
+    free = free_virtual_ips(transaction, vm.tenant, port, nic.virtual_ips, others)
+    notes += (f"its virtual IP {ip} is no longer free" for ip in nic.virtual_ips if ip not in free)
+    return replace(nic, virtual_ips=free), replace(port, virtual_ips=free)
 
 
 def _detach_unusable_floating_ip(

@@ -185,6 +185,20 @@ async def test_an_address_stays_or_has_a_warning(
     assert rome.vm().spec.nics[0].link == link
 
 
+@pytest.mark.parametrize("is_taken", [False, True])
+async def test_a_virtual_ip_stays_or_has_a_warning(clusters, is_taken):
+    berlin, rome = clusters
+    await berlin.guest(nics=[{"network": "prod", "virtual_ips": ["10.0.4.150"]}])
+    await rome.call("POST networks", PROD)
+    if is_taken:
+        await rome.guest("other", nics=[{"network": "prod", "address": "10.0.4.150"}])
+
+    plan, _ = await rome.plan(), await rome.call(MIGRATE, WEB)
+
+    assert codes(plan["coded_warnings"]) == ["virtual_ip_lost"] * is_taken
+    assert rome.vm().ports[0].virtual_ips == ("10.0.4.150",) * (not is_taken)
+
+
 @pytest.mark.parametrize(
     ("network", "warnings"), [("prod", []), ("lan", ["address_in_use"])], ids=["kept", "in use"]
 )

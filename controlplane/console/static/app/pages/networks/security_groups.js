@@ -14,7 +14,15 @@ import { editable, textColumn, vmCount, WIDE_PX } from "./details.js";
 /** @import { ApiProblem } from "../../core/api.js" */
 /** @typedef {{protocol: string, ports: string, peer: string}} Rule */
 
-const PROTOCOLS = { tcp: "TCP", udp: "UDP", ping: "Ping", icmp: "ICMP", any: "Any" };
+const PROTOCOLS = {
+  tcp: "TCP",
+  udp: "UDP",
+  ping: "Ping",
+  icmp: "ICMP",
+  vrrp: "VRRP",
+  esp: "ESP",
+  any: "Any",
+};
 const POINTERS = ["/name", "/description", "/allow", "/allow_out", "/add", "/add_out"];
 const PEERS = "rule-peers";
 

@@ -106,6 +106,8 @@ function List({ vm, nics, facts, not }) {
           nic.address
             ? h(Copied, { text: nic.address.replace(/\/\d+$/, ""), name: "the address" })
             : h("span", { class: "quiet" }, "assigned by DHCP"),
+          nic.virtual_ips.map((ip) => h("div", null, `virtual IP ${ip}`)),
+          nic.leaving_ips.map((ip) => h("div", { class: "quiet" }, `giving up ${ip}`)),
           nic.floating_ip &&
             h("div", null, "floating IP ", links("floating-ip", [nic.floating_ip])),
         ),
@@ -186,11 +188,37 @@ function LinkButtons({ vm, nic }) {
       send: ({ mbit_per_s: rate }, key) =>
         send("PATCH", path, { mbit_per_s: Number(rate) }, { key }),
     });
+  const share = () =>
+    openForm({
+      title: `Virtual IPs of ${vm.name} in ${nic.network}`,
+      verb: "Save",
+      values: { virtual_ips: nic.virtual_ips.join(" ") },
+      fields: [
+        {
+          name: "virtual_ips",
+          label: "Virtual IPs",
+          hint: "Further addresses that it may use, as for keepalived. Separate them with spaces.",
+        },
+      ],
+      command: ({ virtual_ips: ips }) => {
+        const options = addressesIn(ips).map((ip) => `--virtual-ip ${quoted(ip)}`);
+        return `novacron vm nic set ${quoted(vm.name)} ${nic.mac} ${options.join(" ") || "--no-virtual-ip"}`;
+      },
+      send: ({ virtual_ips }, key) =>
+        send("PATCH", path, { virtual_ips: addressesIn(virtual_ips) }, { key }),
+    });
+  const isBridged = !nic.dhcp;
   const [verb, onClick] = nic.link === "down" ? ["Connect", connect] : ["Disconnect", disconnect];
   return [
     h(Button, { not, label: `${verb} ${name}`, onClick }, verb),
     h(Button, { not, label: `Limit ${name}`, onClick: limit }, "Limit"),
+    isBridged && h(Button, { not, label: `Virtual IPs of ${name}`, onClick: share }, "Virtual IPs"),
   ];
+}
+
+/** @param {string} text */
+function addressesIn(text) {
+  return text.split(/[\s,]+/).filter(Boolean);
 }
 
 /** @param {{vm: VmView, nic: NicView, close: () => void}} props */
