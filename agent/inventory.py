@@ -68,6 +68,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
         merges=True,
         ovn=facts.ovn,
         addresses=facts.addresses,
+        ipv6_addresses=facts.ipv6_addresses,
         limits_cpu=facts.limits_cpu,
         limits_nics=facts.limits_nics,
         ksm=facts.ksm,

@@ -119,6 +119,7 @@ class HypervisorFacts(Struct, frozen=True, kw_only=True):
     hugepages: tuple[HugePageFacts, ...] = ()
     ovn: OvnFacts | None = None
     addresses: tuple[str, ...] = ()
+    ipv6_addresses: tuple[str, ...] = ()
     limits_cpu: bool = False
     limits_nics: bool = False
     ksm: bool = False

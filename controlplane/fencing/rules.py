@@ -8,13 +8,15 @@ that protect the control plane, nor a cordon that forbids it. Pure: no I/O, no c
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from datetime import datetime, timedelta
+from functools import lru_cache
 from typing import Generic, TypeVar
 
 from msgspec import Struct
 
 from shared.journals.fencing import Hold, Reached
+from shared.model import Node, NodeState
 from shared.parts.node_power import NodeLossSettings
 from shared.text.machine_addresses import in_url, without_port
 
@@ -51,11 +53,15 @@ class RecordFacts(Struct, frozen=True, kw_only=True):
 
 
 class ReplicaPlace(Struct, frozen=True):
-    """A registered replica, with its addresses and its machine's boot ID ("" before 0.5)."""
+    """A registered replica, with its addresses and its machine's boot ID ("" before 0.5).
+
+    ``own_address`` is the one for agents. That of its URL may be virtual, and have moved since.
+    """
 
     name: str
     addresses: tuple[str, ...]
     boot_id: str = ""
+    own_address: str = ""
 
 
 class MemberPlace(Struct, frozen=True):
@@ -68,8 +74,8 @@ class MemberPlace(Struct, frozen=True):
 class MachineFacts(Struct, frozen=True, kw_only=True):
     """What else runs on the machine of a node: the replicas, etcd's members, the leader itself.
 
-    ``store_s`` is how long etcd took to answer. etcd may use one of the ``other_addresses``. They
-    identify no replica, whose URL may be a virtual address that has moved since.
+    ``store_s`` is how long etcd took to answer. A member or a replica may use one of the
+    ``other_addresses``, instead of the node's ``address``.
     """
 
     node: str
@@ -84,6 +90,13 @@ class MachineFacts(Struct, frozen=True, kw_only=True):
     def hosts(self, member: MemberPlace) -> bool:
         own = (self.address, *self.other_addresses)
         return any(same_machine(member.address, address) for address in own)
+
+    def runs(self, replica: ReplicaPlace) -> bool:
+        return (
+            (bool(replica.boot_id) and replica.boot_id == self.boot_id)
+            or any(same_machine(address, self.address) for address in replica.addresses)
+            or any(same_machine(replica.own_address, own) for own in self.other_addresses)
+        )
 
 
 class ProbeFacts(Struct, frozen=True, kw_only=True):
@@ -121,6 +134,27 @@ def same_machine(one: str, other: str) -> bool:
     return bool(one) and _plain(one) == _plain(other)
 
 
+def other_addresses(
+    node: Node,
+    nodes: Iterable[Node],
+    members: Iterable[MemberPlace],
+    replicas: Iterable[ReplicaPlace],
+) -> tuple[str, ...]:
+    """Return those of a node's reported addresses that a member or a replica uses.
+
+    An address that another running node reports too identifies no machine: every node has that of
+    libvirt's default network, and an unreachable node still lists one that has moved since.
+    """
+    used = (*(member.address for member in members), *(one.own_address for one in replicas))
+    found = {_plain(address).strip("[]") for address in used}.intersection(_reported(node))
+    for other in nodes:
+        if not found:
+            break
+        if other.id != node.id and other.state is NodeState.READY:
+            found.difference_update(_reported(other))
+    return tuple(sorted(found))
+
+
 def witnesses_needed(nodes: int) -> int:
     """Return how many nodes must confirm that a node is unreachable; a two-node cluster has only
     one left.
@@ -128,6 +162,12 @@ def witnesses_needed(nodes: int) -> int:
     return 1 if nodes <= 2 else WITNESSES
 
 
+def _reported(node: Node) -> tuple[str, ...]:
+    inventory = node.inventory
+    return () if inventory is None else inventory.addresses + inventory.ipv6_addresses
+
+
+@lru_cache(maxsize=64)  # The addresses of members and replicas are compared with every node's.
 def _plain(address: str) -> str:
     return in_url(without_port(address)).lower().removesuffix(".")
 
@@ -231,8 +271,7 @@ def _leader_there(facts: MachineFacts) -> str:
 
 def _replica_there(facts: MachineFacts) -> str:
     for replica in facts.replicas:
-        same_boot = bool(replica.boot_id) and replica.boot_id == facts.boot_id
-        if same_boot or any(same_machine(address, facts.address) for address in replica.addresses):
+        if facts.runs(replica):
             return f"the replica {replica.name} runs on its machine{_so_it_lives(facts.node)}"
     return ""
 

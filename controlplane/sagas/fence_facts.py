@@ -24,6 +24,7 @@ from controlplane.fencing.rules import (
     RecordFacts,
     ReplicaPlace,
     first_hold,
+    other_addresses,
     witnesses_needed,
 )
 from controlplane.sagas.context import StepContext
@@ -186,16 +187,28 @@ async def _machine_facts(context: StepContext, node: Node) -> MachineFacts:
     began_s = loop.time()
     await fencing.store.get(keys.COMMIT_MARKER)
     store_s = loop.time() - began_s
-    members = await fencing.store.members()
+    listed = await fencing.store.members()
+    members = tuple(member_place(m.endpoint, m.reachable) for m in listed if m.endpoint)
+    facts = machine_of(context.state, node, members, tuple(map(replica_place, fencing.replicas())))
+    return replace(facts, leader_boot_id=fencing.boot_id, store_s=store_s)
+
+
+def machine_of(
+    state: ClusterState,
+    node: Node,
+    members: tuple[MemberPlace, ...],
+    replicas: tuple[ReplicaPlace, ...],
+) -> MachineFacts:
+    """Return the facts that tell which members and replicas run on a node's machine."""
+    nodes = (stored.record for stored in state.nodes.values())
     return MachineFacts(
         node=node.name,
         address=node.address,
         boot_id=node.boot_id,
-        leader_boot_id=fencing.boot_id,
-        replicas=tuple(replica_place(replica) for replica in fencing.replicas()),
-        members=tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint),
-        store_s=store_s,
-        other_addresses=() if node.inventory is None else node.inventory.addresses,
+        leader_boot_id="",
+        replicas=replicas,
+        members=members,
+        other_addresses=other_addresses(node, nodes, members, replicas),
     )
 
 
@@ -205,7 +218,7 @@ def member_place(endpoint: str, answers: bool) -> MemberPlace:
 
 def replica_place(replica: Replica) -> ReplicaPlace:
     addresses = (urlsplit(replica.url).hostname or "", _named_in(replica.agent_address))
-    return ReplicaPlace(replica.name, addresses, replica.boot_id)
+    return ReplicaPlace(replica.name, addresses, replica.boot_id, addresses[1])
 
 
 def _named_in(address: str) -> str:

@@ -137,7 +137,8 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     ``limits_nics``: it can enforce these limits of VMs. ``ksm``: KSM runs, or has merged pages.
     ``copies_directly``: it has ``novacron-files.socket``. ``machine_type`` is that of new guests.
     ``has_watchdog``: ``novacron-watchdog`` is installed. ``needs_reboot``: an update of its
-    packages asks for a reboot.
+    packages asks for a reboot. ``ipv6_addresses`` are the machine's own, except link-local and
+    temporary ones.
     """
 
     cpus: int
@@ -181,3 +182,4 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     has_watchdog: bool = False
     machine_type: str = ""
     needs_reboot: bool = False
+    ipv6_addresses: tuple[str, ...] = ()

@@ -16,6 +16,8 @@ _DUMP_REQUEST = 0x301
 _DONE = 3
 _DUMP_INTERRUPTED = 0x10
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
+# IFA_F_TEMPORARY and IFA_F_DADFAILED: one is replaced daily, the other belongs to another machine.
+_IPV6_SKIPPED = 0x01 | 0x08
 _NETLINK_LIMIT_S = 1.0
 
 IpAddress = ipaddress.IPv4Address | ipaddress.IPv6Address
@@ -26,12 +28,13 @@ def local_ipv4_addresses(skipped_prefixes: tuple[str, ...] = ()) -> tuple[str, .
 
     Devices whose names begin with one of ``skipped_prefixes`` are left out.
     """
-    found = {
-        address
-        for address, index in _list_addresses(socket.AF_INET)
-        if not (address.is_loopback or socket.if_indextoname(index).startswith(skipped_prefixes))
-    }
-    return tuple(map(str, sorted(found, key=int)))
+    return _sorted(_list_addresses(socket.AF_INET), skipped_prefixes)
+
+
+def local_ipv6_addresses(skipped_prefixes: tuple[str, ...] = ()) -> tuple[str, ...]:
+    """Return the same for IPv6, without link-local and temporary addresses. Raises OSError."""
+    listed = _list_addresses(socket.AF_INET6, _IPV6_SKIPPED)
+    return _sorted((pair for pair in listed if not pair[0].is_link_local), skipped_prefixes)
 
 
 def device_with(address: IpAddress) -> str | None:
@@ -41,7 +44,18 @@ def device_with(address: IpAddress) -> str | None:
     return next(map(socket.if_indextoname, indexes), None)
 
 
-def _list_addresses(family: int) -> Iterator[tuple[IpAddress, int]]:
+def _sorted(
+    listed: Iterator[tuple[IpAddress, int]], skipped_prefixes: tuple[str, ...]
+) -> tuple[str, ...]:
+    found = {
+        address
+        for address, index in listed
+        if not (address.is_loopback or socket.if_indextoname(index).startswith(skipped_prefixes))
+    }
+    return tuple(map(str, sorted(found, key=int)))
+
+
+def _list_addresses(family: int, skipped_flags: int = 0) -> Iterator[tuple[IpAddress, int]]:
     """Yield each address with its device's index. Raises OSError if some may be missing."""
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.settimeout(_NETLINK_LIMIT_S)
@@ -56,12 +70,12 @@ def _list_addresses(family: int) -> Iterator[tuple[IpAddress, int]]:
                 if kind == _DONE:
                     return
                 body, data = data[_MESSAGE.size : size], data[_aligned(size) :]
-                found, *_, index = _ADDRESS.unpack_from(body)
+                found, _, address_flags, _, index = _ADDRESS.unpack_from(body)
                 attributes = dict(_attributes(body[_ADDRESS.size :]))
                 # On a point-to-point link, IFA_ADDRESS is that of the other end.
                 packed = attributes.get(_IFA_LOCAL, attributes.get(_IFA_ADDRESS))
                 # A kernel without IPv6 answers a request for that family with all others.
-                if found == family and packed:
+                if found == family and packed and not address_flags & skipped_flags:
                     yield ipaddress.ip_address(packed), index
 
 

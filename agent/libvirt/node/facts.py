@@ -34,7 +34,7 @@ from shared.parts.cpu_models import EMULATED_LEVELS, levels_of
 from shared.parts.inventory import CpuFacts, HugePageFacts, NumaCell, PoolFacts
 from shared.parts.spec_parts import Firmware
 from shared.parts.virtualization import KVM, KvmFinding
-from shared.runtime.local_addresses import local_ipv4_addresses
+from shared.runtime.local_addresses import local_ipv4_addresses, local_ipv6_addresses
 from shared.text.units import MIB
 
 log = logging.getLogger("agent.libvirt.facts")
@@ -66,7 +66,7 @@ class FactsReader:
     def __init__(self, settings: LibvirtSettings) -> None:
         self._settings = settings
         self._known: tuple[bytes, _Machine] | None = None
-        self._addresses: tuple[str, ...] = ()
+        self._addresses: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
         self._limits = LimitSupport(settings.cgroup_dir, settings.kernel_configs)
 
     def read(
@@ -85,6 +85,7 @@ class FactsReader:
         memory_mib = machine_mib if settings.memory_mib is None else settings.memory_mib
         libvirt_version, qemu_version = connection.getLibVersion(), connection.getVersion()
         machine = self._machine(connection, kvm.virtualization, (libvirt_version, qemu_version))
+        addresses, ipv6_addresses = self._read_addresses()
         return HypervisorFacts(
             cpus=cpus,
             memory_mib=memory_mib,
@@ -109,19 +110,21 @@ class FactsReader:
             secure_boot=machine.secure_boot,
             devices=devices.facts(connection),
             hugepages=hugepages,
-            addresses=self._read_addresses(),
+            addresses=addresses,
+            ipv6_addresses=ipv6_addresses,
             limits_cpu=self._limits.limits_cpu(connection),
             limits_nics=self._limits.limits_nics(),
             ksm=uses_ksm(settings.ksm_dir),
         )
 
-    def _read_addresses(self) -> tuple[str, ...]:
-        """Return the machine's addresses, or the last known ones.
+    def _read_addresses(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+        """Return the machine's IPv4 and IPv6 addresses, or the last known ones.
 
         The bridges of NAT networks are left out, since they come and go with VMs.
         """
         try:
-            self._addresses = local_ipv4_addresses((NAT_BRIDGE,))
+            skipped = (NAT_BRIDGE,)
+            self._addresses = local_ipv4_addresses(skipped), local_ipv6_addresses(skipped)
         except OSError as error:
             log.warning("the node's addresses cannot be read: %s", error)
         return self._addresses

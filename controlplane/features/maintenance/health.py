@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -49,10 +49,11 @@ def is_impaired(state: ClusterState, node: Node) -> bool:
     return bool(missing(had, traits(state, node, machine)))
 
 
-def with_aliases(machine: MachineFacts, own: Iterable[str]) -> MachineFacts:
-    """Give etcd's members on a machine the node's address, which may be in another network."""
-    here = replicas_on(machine)
-    aliases = [*own, *(at for it in machine.replicas if it.name in here for at in it.addresses)]
+def with_aliases(machine: MachineFacts) -> MachineFacts:
+    """Give the node's address to etcd's members at an address of a replica on its machine."""
+    aliases = [
+        at for replica in machine.replicas if machine.runs(replica) for at in replica.addresses
+    ]
     members = tuple(
         replace(member, address=machine.address)
         if any(same_machine(alias, member.address) for alias in aliases)
@@ -67,17 +68,12 @@ def hosts_control_plane(machine: MachineFacts) -> bool:
 
 
 def replicas_on(machine: MachineFacts) -> list[str]:
-    return [
-        replica.name
-        for replica in machine.replicas
-        if (replica.boot_id and replica.boot_id == machine.boot_id)
-        or any(same_machine(address, machine.address) for address in replica.addresses)
-    ]
+    return [replica.name for replica in machine.replicas if machine.runs(replica)]
 
 
 def members_on(machine: MachineFacts) -> list[bool]:
     """Return for each etcd member on the machine whether it responds."""
-    return [m.answers for m in machine.members if same_machine(m.address, machine.address)]
+    return [member.answers for member in machine.members if machine.hosts(member)]
 
 
 def control_plane_need(machine: MachineFacts) -> str:

@@ -40,9 +40,8 @@ from controlplane.features.maintenance.schemas import (
     StepReport,
 )
 from controlplane.features.maintenance.shutdown_order import concerns, has_guest
-from controlplane.fencing.rules import MachineFacts
 from controlplane.rules.masks import PlacementRules
-from controlplane.sagas.fence_facts import member_place, replica_place
+from controlplane.sagas.fence_facts import machine_of, member_place, replica_place
 from controlplane.services.cluster.cluster import NAMES_SHOWN_MAX, show_cluster
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.dry_run import dry_run
@@ -132,15 +131,7 @@ async def _planned(
     places = tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint)
     replicas = tuple(map(replica_place, context.replicas()))
     machines = {
-        node.id: MachineFacts(
-            node=node.name,
-            address=node.address,
-            boot_id=node.boot_id,
-            leader_boot_id="",
-            replicas=replicas,
-            members=places,
-        )
-        for node in chosen
+        node.id: health.with_aliases(machine_of(state, node, places, replicas)) for node in chosen
     }
     hosts = {n: m for n, m in machines.items() if health.hosts_control_plane(m)}
     leading = context.leadership().replica

@@ -18,6 +18,7 @@ from controlplane.fencing.rules import (
     RecordFacts,
     ReplicaPlace,
     first_hold,
+    other_addresses,
     same_machine,
 )
 from controlplane.sagas.fence_facts import (
@@ -135,7 +136,8 @@ async def predict_control_plane(
     def survival(machine: ReplicaPlace) -> Survival:
         for node in nodes:
             same_boot = bool(machine.boot_id) and machine.boot_id == node.boot_id
-            if same_boot or any(same_machine(one, node.address) for one in _public(machine)):
+            is_at = any(same_machine(one, node.address) for one in _public(machine))
+            if same_boot or is_at or other_addresses(node, nodes, (), (machine,)):
                 return Survival.FAILS if node.id in lost else Survival.SURVIVES
         return Survival.SURVIVES if machine.boot_id and not is_place else Survival.UNKNOWN
 
@@ -144,7 +146,7 @@ async def predict_control_plane(
             is_here = address in _LOOPBACK and replica.name == context.replica
             if is_here or any(same_machine(address, one) for one in _public(replica)):
                 return replica
-        return ReplicaPlace("", (address,))
+        return ReplicaPlace("", (address,), own_address=address)
 
     def locate() -> tuple[list[Survival], list[Survival]]:
         etcd = [survival(machine_at(m.address)) if m.answers else Survival.FAILS for m in members]

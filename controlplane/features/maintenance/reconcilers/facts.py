@@ -12,11 +12,11 @@ from controlplane.features.maintenance import health
 from controlplane.features.maintenance.guests import Fate, fate_of, obstacles, unmanaged_domains
 from controlplane.features.maintenance.pins import pins_of, records_of
 from controlplane.features.maintenance.steps import AWAY, Facts
-from controlplane.fencing.rules import MachineFacts
+from controlplane.fencing.rules import MachineFacts, MemberPlace
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
-from controlplane.sagas.fence_facts import member_place, replica_place
+from controlplane.sagas.fence_facts import machine_of, member_place, replica_place
 from controlplane.store.port import Store
 from shared.derived.maintenance import has_guest_on
 from shared.derived.vm_properties import is_told_to_stop
@@ -66,7 +66,7 @@ class NodeFacts:
         self._term, self._state = term, term.state
         self._capacity, self._store = capacity, store
         self._own_name, self._replicas = own_name, replicas
-        self._control_plane: tuple[float, MachineFacts] | None = None
+        self._control_plane: tuple[float, tuple[MemberPlace, ...]] | None = None
         self.ages = Ages()
 
     def is_connected(self, node: Node) -> bool:
@@ -85,18 +85,9 @@ class NodeFacts:
         if self._control_plane is None or loop.time() - self._control_plane[0] > MEMBERS_TTL_S:
             members = await self._store.members()
             places = tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint)
-            facts = MachineFacts(
-                node="", address="", boot_id="", leader_boot_id="", replicas=(), members=places
-            )
-            self._control_plane = loop.time(), facts
-        facts = replace(
-            self._control_plane[1],
-            node=node.name,
-            address=node.address,
-            boot_id=node.boot_id,
-            replicas=tuple(map(replica_place, self._replicas())),
-        )
-        return health.with_aliases(facts, node.inventory.addresses if node.inventory else ())
+            self._control_plane = loop.time(), places
+        replicas = tuple(map(replica_place, self._replicas()))
+        return health.with_aliases(machine_of(self._state, node, self._control_plane[1], replicas))
 
     async def fates(self, run: MaintenanceRun, node: Node, mark: NodeMaintenance) -> Fates:
         """Return what becomes of the node's guests; those that stay are not planned again."""

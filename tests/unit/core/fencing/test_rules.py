@@ -18,11 +18,14 @@ from controlplane.fencing.rules import (
     RecordFacts,
     ReplicaPlace,
     first_hold,
+    other_addresses,
     same_machine,
 )
 from shared.journals.fencing import Reached
+from shared.model import Node, NodeState
 from shared.parts.node_power import NodeLossSettings
-from tests.worlds.core.world import BORN
+from tests.worlds.core.tables import a_node
+from tests.worlds.core.world import BORN, INVENTORY
 
 LOST = RecordFacts(
     node="n3",
@@ -87,6 +90,14 @@ ON_THE_MACHINE: list[tuple[dict[str, Any], str, str]] = [
     ({"other_addresses": ("192.0.2.2",)}, "member_there", "an etcd member is responding"),
     ({"other_addresses": ("192.0.2.1",), "members": TWO_DOWN}, "quorum", "only 1 of 3"),
     ({"other_addresses": ("192.0.2.1",), "members": ONE_DOWN}, "", ""),
+    (
+        {
+            "other_addresses": ("fd00::7",),
+            "replicas": (ReplicaPlace("r2", (), "new", "FD00:0::7"),),
+        },
+        "replica_there",
+        "the replica r2 runs",
+    ),
     # Its loss changes nothing for etcd.
     ({"members": TWO_DOWN}, "", ""),
     ({"store_s": 1.0}, "slow_store", "etcd is responding slowly"),
@@ -165,3 +176,30 @@ def test_addresses_are_compared_in_one_notation() -> None:
     assert same_machine("192.0.2.1:8445", "192.0.2.1")
     assert not same_machine("192.0.2.1", "192.0.2.10")
     assert not same_machine("", "")
+
+
+def reporting(name: str, ipv4: str, ipv6: str, state: NodeState) -> Node:
+    inventory = replace(INVENTORY, addresses=(ipv4,), ipv6_addresses=(ipv6,))
+    return a_node(name, inventory=inventory, state=state)
+
+
+@pytest.mark.parametrize(
+    ("used", "neighbour", "state", "found"),
+    [
+        ("10.1.0.1", "10.1.0.2", NodeState.READY, ("10.1.0.1",)),
+        ("FD00:0::1", "10.1.0.2", NodeState.READY, ("fd00::1",)),
+        ("10.1.0.2", "10.1.0.2", NodeState.READY, ()),
+        # libvirt's default network, or an address that has moved to the neighbour.
+        ("10.1.0.1", "10.1.0.1", NodeState.READY, ()),
+        # It may have moved from the neighbour.
+        ("10.1.0.1", "10.1.0.1", NodeState.SILENT, ("10.1.0.1",)),
+    ],
+)
+def test_reported_address_identifies_a_machine_unless_a_running_node_shares_it(
+    used: str, neighbour: str, state: NodeState, found: tuple[str, ...]
+) -> None:
+    node = reporting("n1", "10.1.0.1", "fd00::1", NodeState.READY)
+    nodes = (node, reporting("n2", neighbour, "fd00::2", state), a_node("n3"))
+    assert other_addresses(node, nodes, [MemberPlace(used, answers=True)], ()) == found
+    assert other_addresses(node, nodes, (), [ReplicaPlace("r", (), own_address=used)]) == found
+    assert other_addresses(node, nodes, (), [ReplicaPlace("r", (used,))]) == ()

@@ -76,7 +76,9 @@ def test_member_in_another_network_is_on_the_machine(own, replica_boot) -> None:
         members=(MemberPlace("192.0.2.9", True), *machine("eE").members),
     )
     assert "quorum" not in health.control_plane_need(facts)
-    assert "quorum" in health.control_plane_need(health.with_aliases(facts, own))
+    assert "quorum" in health.control_plane_need(
+        health.with_aliases(replace(facts, other_addresses=own))
+    )
 
 
 def machine(members: str = "", replicas: str = "") -> MachineFacts:

@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import os
 from ipaddress import ip_address
+from pathlib import Path
 
 import pytest
 
-from shared.runtime.local_addresses import device_with, local_ipv4_addresses
+from shared.runtime.local_addresses import device_with, local_ipv4_addresses, local_ipv6_addresses
 from tests.lab.commands import run
 from tests.lab.own_network import own_network
 
@@ -24,3 +25,13 @@ def test_lists_own_addresses_except_loopback_and_skipped_devices() -> None:
         assert "10.7.0.1" in local_ipv4_addresses()
         assert device_with(ip_address("192.0.2.9")) == "eth0"
         assert device_with(ip_address("192.0.2.200")) is None
+        for address, device in (
+            ("2001:DB8:0::1", "eth0"),
+            ("fe80::1", "eth0"),
+            ("fd07::1", "nc-0a1b"),
+        ):
+            run("ip", "address", "add", f"{address}/64", "dev", device, "nodad")
+        Path("/proc/sys/net/ipv6/conf/eth0/use_tempaddr").write_text("2")
+        run("ip", "address", "add", "fd08::1/64", "dev", "eth0", "nodad", "mngtmpaddr")
+        assert "temporary" in run("ip", "address", "show", "eth0")
+        assert local_ipv6_addresses(("nc-",)) == ("2001:db8::1", "fd08::1")
