@@ -166,7 +166,7 @@ async def serve(config: AgentConfig, load: Callable[[], AgentConfig]) -> None:
     figures = AgentMetrics(agent, sampler, buffer, telemetry)
     metrics = MetricsServer(figures.render, CONTENT_TYPE)
     await metrics.start(*host_and_port(config.metrics.listen))
-    relays.start(*host_and_port(listening_at(config.relay.listen, config.address)))
+    relays.start(*_relay_listener(config))
     log.info("serving", extra={"node": node.name, "boot": node.boot_id})
     finding = store_and_reprobe(hypervisor, config.state_dir, node.boot_id, probe_asked)
     probing = asyncio.ensure_future(finding)
@@ -281,11 +281,19 @@ async def _feed_watchdog(systemd: Systemd, hypervisor: Driver) -> None:
     await systemd.stay_alive()
 
 
+def _relay_listener(config: AgentConfig) -> tuple[str, int]:
+    listen = listening_at(config.relay.listen, config.address)
+    return host_and_port(listening_at(listen, config.migration_address))
+
+
 def _node_facts(config: AgentConfig) -> NodeFacts:
+    port, migration = host_and_port(config.relay.listen)[1], config.migration_address
     return NodeFacts(
         name=config.node_name,
         address=config.address,
-        relay_address=f"{in_url(config.address)}:{host_and_port(config.relay.listen)[1]}",
+        relay_address=f"{in_url(config.address)}:{port}",
+        migration_address=migration,
+        migration_relay=migration and f"{in_url(migration)}:{port}",
         labels=config.labels,
         boot_id=BOOT_ID_FILE.read_text(encoding="ascii").strip(),
         incarnation=uuid.uuid4().hex,

@@ -76,10 +76,11 @@ from shared.messages.backup_orders import (
     SendExport,
 )
 from shared.messages.protocol import Desired, ImageProgress, MigrationProgress, VmReport
-from shared.messages.queries import Query, QueryKind
+from shared.messages.queries import PathQuestion, Query, QueryKind
 from shared.messages.telemetry import TelemetryHello
 from shared.parts.tpm import FirmwareState
 from shared.runtime.clock import Clock, SystemClock
+from shared.runtime.codec import pack, unpack
 from shared.runtime.executor import Offload
 
 if TYPE_CHECKING:
@@ -254,6 +255,11 @@ def _handlers_of(sendings: DiskSendings) -> dict[type[BackupOrder], Handler]:
     }
 
 
+async def _answer_on_path(relays: Relays, query: Query) -> bytes:
+    question = unpack(query.payload, PathQuestion)
+    return pack(await relays.check_path(question.path, question.test))
+
+
 class Agent:
     def __init__(self, node: NodeFacts, replicas: tuple[str, ...], ports: AgentPorts) -> None:
         self._node, self._pools = node, ports.hypervisor.pools
@@ -362,6 +368,7 @@ class Agent:
             others[QueryKind.BROWSE] = partial(self._answer_on_helpers, ports)
         others[QueryKind.FILES] = self._files.answer
         others[QueryKind.RELAY_PORT] = partial(answer_probe, ports.reach)
+        others[QueryKind.MIGRATION_PATH] = partial(_answer_on_path, ports.relays)
         if ports.watchdog is not None:
             others[QueryKind.WATCHDOG] = ports.watchdog.answer
         self._standbys = build_standbys(node, ports, self._vms, self._offers)

@@ -12,6 +12,7 @@ from msgspec import Meta, Struct
 from shared.errors import ConfigInvalid, FieldError
 from shared.runtime.config import Address, BareAddress, LogLevel
 from shared.runtime.ids import looks_like_id
+from shared.text.addresses import host_and_port
 from shared.text.machine_addresses import address_fault
 from shared.text.names import Name
 
@@ -137,12 +138,14 @@ class AgentConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     """``controlplane``: the address at which each replica accepts agents.
 
     ``labels``: node labels for placement rules. ``networks``: maps each network name to a bridge on
-    this node.
+    this node. ``migration_address``: this node's IP address in a dedicated network for migrations,
+    clones and standbys.
     """
 
     node_name: Name
     state_dir: Path = Path("/var/lib/novacron/agent")
     address: BareAddress
+    migration_address: str = ""
     controlplane: tuple[Address, ...]
     log_level: LogLevel = "info"
     labels: dict[str, str] = {}
@@ -168,19 +171,25 @@ def check_identity(config: AgentConfig) -> None:
         faults.append(FieldError("/node_name", "bad_format", "looks like an id"))
     if (reason := address_fault(config.address)) is not None:
         faults.append(FieldError("/address", "bad_format", reason))
-    if config.ovn is not None and (reason := _tunnel_fault(config.ovn.address)) is not None:
+    if config.ovn is not None and (reason := _ip_fault(config.ovn.address, "tunnel")):
         faults.append(FieldError("/ovn/address", "bad_format", reason))
+    if config.migration_address:
+        if reason := _ip_fault(config.migration_address, "migration"):
+            faults.append(FieldError("/migration_address", "bad_format", reason))
+        if host_and_port(config.relay.listen)[0] not in ("0.0.0.0", "::"):
+            reason = "with migration_address, the relay must listen on all addresses: use 0.0.0.0"
+            faults.append(FieldError("/relay/listen", "not_allowed", reason))
     if faults:
         raise ConfigInvalid("of the agent", tuple(faults))
 
 
-def _tunnel_fault(address: str) -> str | None:
+def _ip_fault(address: str, purpose: str) -> str | None:
     try:
         ipaddress.ip_address(address)
     except ValueError:
         return (
-            f"{address!r} is not an IP address: specify this node's tunnel address, without a "
-            "prefix length"
+            f"{address!r} is not an IP address: specify this node's {purpose} address, without "
+            "a prefix length"
         )
     return address_fault(address)
 

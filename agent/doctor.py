@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import argparse
 import grp
+import ipaddress
 import os
 import pwd
 import shutil
@@ -38,6 +39,7 @@ from shared.parts.inventory import HugePageFacts
 from shared.parts.ovn import GATEWAY_SERVICE, GATEWAY_SERVICE_REMEDY
 from shared.parts.virtualization import KVM, REMEDIES, KvmFinding
 from shared.runtime.clock import SystemClock
+from shared.runtime.local_addresses import device_with
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # Both answer at once if their machine works.
@@ -109,6 +111,8 @@ def examine(config: AgentConfig, now: datetime) -> Iterator[Finding]:
     yield swtpm()
     if config.ovn is not None:
         yield from ovn(config.ovn, OvnHost(config.ovn))
+    if config.migration_address:
+        yield migration_network(config.migration_address)
     yield qemu_group(config.state_dir)
     yield vault_sockets()
     yield from files_unit.examine(config.relay.files_socket, config.hypervisor)
@@ -263,6 +267,19 @@ def swtpm(search_path: str | None = None) -> Finding:
         detail = f"VMs with a TPM cannot run here without {', '.join(missing)}"
         return warning("TPM", detail, "apt install swtpm swtpm-tools")
     return well("TPM", "swtpm is installed")
+
+
+def migration_network(address: str) -> Finding:
+    """Check that the node has its migration address."""
+    subject = "migration network"
+    try:
+        device = device_with(ipaddress.ip_address(address))
+    except OSError as error:
+        return unchecked(subject, f"the addresses cannot be read: {error}", "try again")
+    if device is None:
+        remedy = "bring its interface up, or correct agent_migration_address"
+        return failed(subject, f"no interface has the address {address}", remedy)
+    return well(subject, f"{address} is on {device}")
 
 
 def ovn(config: OvnConfig, host: OvnHost) -> Iterator[Finding]:

@@ -14,6 +14,7 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     """Identity of this node and its present boot; peers reach its relays at ``relay_address``.
 
     Prometheus reaches its metrics at ``metrics_address``; empty if nothing outside does.
+    ``migration_address`` and ``migration_relay`` are in the migration network, if it has one.
     """
 
     name: str
@@ -24,6 +25,8 @@ class NodeFacts(Struct, frozen=True, kw_only=True):
     incarnation: str
     agent_version: str
     metrics_address: str = ""
+    migration_address: str = ""
+    migration_relay: str = ""
 
 
 async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
@@ -77,5 +80,7 @@ async def inventory_of(hypervisor: Hypervisor, node: NodeFacts) -> Inventory:
             address=node.address,
             relay=node.relay_address,
             tls=facts.migration_tls,
+            network_address=node.migration_address,
+            network_relay=node.migration_relay,
         ),
     )

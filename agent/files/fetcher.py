@@ -15,16 +15,18 @@ from msgspec.structs import replace
 from agent.hypervisor.direct_copies import CopyOutdated, DirectCopies
 from agent.hypervisor.disks import GuestDisks, OnProgress
 from agent.pools.markers import PoolMarkers
-from agent.relay.port import Relays, RelayTarget
+from agent.relay.port import Relays, RelayTarget, require_path
 from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
+    MigrationNetworkDown,
     NovacronError,
     StateConflict,
     Unavailable,
 )
 from shared.journals.migration import CopyFigures
 from shared.messages.file_orders import FetchFiles
+from shared.messages.queries import PathTest
 from shared.parts.attachments import PoolFile
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -136,7 +138,7 @@ class FileFetcher:
                 if is_outdated:
                     await self.forget(work)
                     is_outdated = False
-                await self._attempt(fetch, name)
+                await self._attempt_on_path(fetch, name)
                 return
             except CopyOutdated as error:
                 fault, is_outdated, goes_on = error, True, retries.may_restart()
@@ -150,6 +152,8 @@ class FileFetcher:
         # After a failed write or flush, the page cache may hide what the storage has lost.
         with contextlib.suppress(HypervisorUnavailable):
             await self.forget(work)
+        if isinstance(fault, MigrationNetworkDown):
+            raise fault
         # Not a passing fault: all attempts are used up.
         origin = "" if fetch.order.offer is None else f" from {peer}"
         raise HypervisorError(f"cannot copy its files{origin}: {fault}") from fault
@@ -173,6 +177,16 @@ class FileFetcher:
         """Make files survive a loss of power; a node that cannot open them flushes everything."""
         if self._direct is None or not await self._direct.flush(files):
             await self._disks.flush()
+
+    async def _attempt_on_path(self, fetch: FileFetch, name: str) -> None:
+        """Make an attempt. Raises MigrationNetworkDown, after which no other would succeed."""
+        path = None if fetch.order.offer is None else fetch.order.offer.path
+        await require_path(self._relays, path, PathTest.ROUTE)
+        try:
+            await self._attempt(fetch, name)
+        except (HypervisorUnavailable, Unavailable):
+            await require_path(self._relays, path, PathTest.MTU)
+            raise
 
     async def _attempt(self, fetch: FileFetch, name: str) -> None:
         await self._markers.check_new_disks(file.copy.pool for file in fetch.order.files)

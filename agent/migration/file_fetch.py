@@ -20,7 +20,7 @@ from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
 from agent.migration_order import delete_copies, relay_name
 from agent.storage.image_cache import ImageCopies
-from shared.errors import HypervisorError, NovacronError
+from shared.errors import HypervisorError, MigrationNetworkDown, NovacronError
 from shared.messages.file_orders import FetchFiles, FileCopy
 from shared.messages.protocol import Desired, FilesOffer, MigrationOrder, MigrationProgress
 from shared.records.images import ImageOrder
@@ -152,6 +152,8 @@ class FileFetches:
         try:
             await self._fetcher.run(fetch.files)
             await self._create_written_files(desired, order)
+        except MigrationNetworkDown as down:
+            fetch.fault = down
         except NovacronError as error:
             fetch.fault = HypervisorError(str(error))  # not a passing one: nothing repeats it
 

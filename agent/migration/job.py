@@ -15,10 +15,12 @@ from collections.abc import Awaitable, Callable
 
 from agent.hypervisor.port import Hypervisor, Transfer
 from agent.migration.convergence import AbortReason, Convergence, downtime_limit_ms
+from agent.relay.port import Relays, require_path
 from shared.derived.problems import problem, problem_of
-from shared.errors import HypervisorUnavailable, NovacronError
+from shared.errors import HypervisorUnavailable, MigrationNetworkDown, NovacronError
 from shared.journals.migration import EndState
 from shared.messages.protocol import Desired, MigrationOrder, MigrationProgress
+from shared.messages.queries import MigrationPath, PathTest
 from shared.model import Problem
 from shared.parts.spec_parts import USUAL_DOWNTIME_MS
 from shared.parts.virtualization import KVM
@@ -27,6 +29,8 @@ log = logging.getLogger(__name__)
 
 # QEMU needs 5 to 100 ms for its statistics, sometimes seconds: faster polling would disturb it.
 POLL_PERIOD_S = 0.5
+# After this long without a byte, the migration network is checked. TCP would wait for minutes.
+PATH_PERIOD_S = 5.0
 _TLS_REMEDY = (
     ". Migrate it while it is stopped or less busy, or set migrations.connections. If it has 8 GiB "
     "or more, upgrade the destination's agent, or see its log"
@@ -60,6 +64,7 @@ class MigrationJob:
 async def monitor(
     job: MigrationJob,
     hypervisor: Hypervisor,
+    relays: Relays,
     desired: Desired,
     order: MigrationOrder,
     migrate: MigrationCall | None,
@@ -67,6 +72,8 @@ async def monitor(
 ) -> None:
     """Run ``migrate`` and monitor it to its end; with None, monitor a job that already runs."""
     watch = asyncio.ensure_future(_watch(job, hypervisor, desired, order, progress))
+    path = None if order.target is None else order.target.path
+    guard = path and asyncio.ensure_future(_watch_path(job, hypervisor, relays, desired, path))
     try:
         if migrate is None:
             await _until_no_job(hypervisor, desired.domain_name)
@@ -74,15 +81,46 @@ async def monitor(
             await migrate()
     except NovacronError as error:
         log.warning("%s: the transfer ended: %s", desired.name, error)
+        if not (job.fault or job.cancel_requested):
+            await _note_path_fault(job, relays, path, PathTest.CONNECTION)
         job.fault = job.fault or problem_of(error)
     finally:
         watch.cancel()
+        if guard is not None:
+            guard.cancel()
     if order.max_downtime_ms or job.allowed_ms > USUAL_DOWNTIME_MS:
         # libvirt restores the limit that QEMU had when the transfer began, which may be the first
         # step; and a step may have been set after the job's end.
         with contextlib.suppress(NovacronError):
             name, generation = desired.domain_name, order.source_generation
             await hypervisor.set_max_downtime(name, generation, USUAL_DOWNTIME_MS)
+
+
+async def _watch_path(
+    job: MigrationJob, hypervisor: Hypervisor, relays: Relays, desired: Desired, path: MigrationPath
+) -> None:
+    """Have a transfer aborted that stands still because the migration network is down."""
+    before = 0
+    while not job.cancel_requested:
+        await asyncio.sleep(PATH_PERIOD_S)
+        with contextlib.suppress(NovacronError):
+            transfer = await hypervisor.transfer(desired.domain_name)
+            if transfer is not None and transfer.bytes_done != before:
+                before = transfer.bytes_done
+            elif await _note_path_fault(job, relays, path, PathTest.MTU):
+                job.cancel_requested = True
+
+
+async def _note_path_fault(
+    job: MigrationJob, relays: Relays, path: MigrationPath | None, test: PathTest
+) -> bool:
+    """Return whether the migration network is down, which then is the job's fault."""
+    try:
+        await require_path(relays, path, test)
+    except MigrationNetworkDown as down:
+        job.fault = job.fault or problem_of(down)
+        return True
+    return False
 
 
 async def _until_no_job(hypervisor: Hypervisor, name: str) -> None:

@@ -38,7 +38,7 @@ from agent.migration.file_fetch import FileFetches, fetched_files
 from agent.migration.image_disks import ImageDisks
 from agent.migration.job import MigrationCall, MigrationJob, monitor
 from agent.migration_order import delete_copies, end_of, relay_name
-from agent.relay.port import Relays, RelayTarget
+from agent.relay.port import Relays, RelayTarget, require_path
 from agent.storage.disk_changes import DiskChanges
 from shared.derived.problems import problem_of
 from shared.derived.vm_properties import arrives_paused, files_of, moves_by_file
@@ -62,6 +62,7 @@ from shared.messages.protocol import (
     MigrationRole,
     MigrationTarget,
 )
+from shared.messages.queries import PathTest
 from shared.messages.vault import Stage
 from shared.model import Problem
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -270,6 +271,7 @@ class Migrations:
         job = MigrationJob()
 
         async def migrate() -> None:
+            await require_path(self._relays, target.path, PathTest.ROUTE)
             uri = await self._relays.open(
                 relay_name(desired.vm_id, order.generation),
                 RelayTarget(target.relay, target.node_name),
@@ -335,7 +337,9 @@ class Migrations:
         migrate: MigrationCall | None,
     ) -> None:
         self._jobs[desired.vm_id] = job
-        monitoring = monitor(job, self._hypervisor, desired, order, migrate, self._progress)
+        monitoring = monitor(
+            job, self._hypervisor, self._relays, desired, order, migrate, self._progress
+        )
         job.task = asyncio.ensure_future(monitoring)
         job.task.add_done_callback(lambda _: self._wake(desired.vm_id))
 

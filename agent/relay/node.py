@@ -20,6 +20,7 @@ from agent.relay.settings import RelaySettings
 from agent.relay.spawn import RelaySpawner
 from shared.errors import ConfigInvalid, FieldError, Unauthenticated
 from shared.messages.protocol import ForeignNode
+from shared.messages.queries import MigrationPath, PathCheck, PathTest
 from shared.messages.vault import VaultPlace
 from shared.relay.credentials import TlsFiles, identity_in
 from shared.runtime.timeouts import TIMEOUT_FACTOR
@@ -76,6 +77,11 @@ class NodeRelays:
         self, name: str, target: RelayTarget, token: str, *, for_agent: bool = False
     ) -> str:
         return await self._outgoing.open(name, target, token, for_agent=for_agent)
+
+    async def check_path(self, path: MigrationPath, test: PathTest) -> PathCheck:
+        from agent.relay.path_check import check_path
+
+        return await check_path(path, test)
 
     async def send(self, name: str, vault: VaultPlace, token: str, socket: str) -> None:
         await self._outgoing.send(name, vault, token, socket)

@@ -16,6 +16,8 @@ from typing import Protocol
 
 from msgspec import Struct
 
+from shared.errors import MigrationNetworkDown
+from shared.messages.queries import MigrationPath, PathCheck, PathTest
 from shared.messages.vault import VaultPlace
 
 
@@ -89,6 +91,10 @@ class Relays(Protocol):
         """
         ...
 
+    async def check_path(self, path: MigrationPath, test: PathTest) -> PathCheck:
+        """Check whether this node reaches another through the migration network."""
+        ...
+
     async def send(self, name: str, vault: VaultPlace, token: str, socket: str) -> None:
         """Connect a unix socket of this node with a vault; returns once both sides are open.
 
@@ -107,3 +113,9 @@ class Relays(Protocol):
         Raises OutcomeUnknown as ``revoke`` does.
         """
         ...
+
+
+async def require_path(relays: Relays, path: MigrationPath | None, test: PathTest) -> None:
+    """Raise MigrationNetworkDown if a copy uses the migration network, and that has a fault."""
+    if path is not None and (fault := (await relays.check_path(path, test)).fault):
+        raise MigrationNetworkDown.because(fault)

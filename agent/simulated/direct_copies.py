@@ -125,6 +125,7 @@ class SimulatedDirectCopies:
             raise HypervisorUnavailable(f"{order.peer} rejects the token")
         if sender not in (None, relay.destination):
             raise HypervisorUnavailable(f"{relay.destination} is not {sender}")
+        relay.dialled = order.offer.relay
         self._peer(link := _Link(fabric, relay))
         relay.used = True
         return link
@@ -186,7 +187,9 @@ class SimulatedDirectCopies:
     def _peer(self, link: _Link) -> SimulatedStorage:
         """Return the sender's storage, while the connection lasts."""
         fabric, relay = link
-        if relay.ended or not self._fabric.reaches(self._state.address, fabric, relay.destination):
+        ends = (self._state.address, relay.destination)
+        is_broken = relay.ended or fabric.is_cut(relay.dialled, *ends)
+        if is_broken or not self._fabric.reaches(ends[0], fabric, ends[1]):
             raise HypervisorUnavailable(f"the connection to {relay.destination} failed")
         peer = fabric.nodes[relay.destination]
         if not (peer.has_files_unit and self.is_available()):

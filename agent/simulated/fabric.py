@@ -19,8 +19,12 @@ from agent.simulated.storage import SimulatedStorage, VolumeContent
 from agent.simulated.tpms import NodeTpms
 from shared.errors import HypervisorError, NovacronError, StateConflict, Unavailable
 from shared.journals.migration import MigrationFigures
+from shared.messages.queries import MigrationPath, PathCheck, PathTest
 from shared.messages.vault import VaultPlace
 from shared.parts.attachments import PoolFile
+
+# A node's migration address is its ordinary one with this ending.
+MIGRATION_SUFFIX = ".migration"
 
 
 class MigrationTimes(Struct, frozen=True, kw_only=True):
@@ -120,7 +124,8 @@ class OpenDisk:
 
 class SimulatedRelay:
     """One relay by its name: the destination admits it, the source opens it, either side may end
-    it. One with ``files`` leads to a sender of those, instead of libvirtd.
+    it. One with ``files`` leads to a sender of those, instead of libvirtd. ``dialled`` is the
+    address to which its data goes, once it is used.
     """
 
     def __init__(self, destination: str, source_node: str, token: str) -> None:
@@ -129,6 +134,7 @@ class SimulatedRelay:
         self.token = token
         self.files: frozenset[PoolFile] | None = None
         self.used = False
+        self.dialled = ""
         self.ended = False
         self.migration: RelayedMigration | None = None
 
@@ -144,7 +150,8 @@ class SimulatedFabric:
     ``merged`` are the volumes, by pool and name, that were merged into other files of their pool.
     ``vaults`` is None where there are none. ``open_disks`` are those that QEMUs offer for backups,
     by socket. ``exports`` are the vaults and tokens behind the sockets at which QEMUs read disks.
-    ``cell``, ``others`` and ``cells_linked`` are set by ``connect_clusters``.
+    ``cell``, ``others`` and ``cells_linked`` are set by ``connect_clusters``. ``unplugged`` are the
+    nodes whose cable to the migration network is pulled.
     """
 
     def __init__(
@@ -167,7 +174,12 @@ class SimulatedFabric:
         self.cell = ""
         self.others: Mapping[str, SimulatedFabric] = {}
         self.cells_linked: Callable[[str, str], bool] = lambda one, other: True
+        self.unplugged: set[str] = set()
         self._tokens = 0
+
+    def is_cut(self, dialled: str, *nodes: str) -> bool:
+        """Return whether an address is in the migration network, and one of the nodes is not."""
+        return dialled.endswith(MIGRATION_SUFFIX) and not self.unplugged.isdisjoint(nodes)
 
     def reaches(self, address: str, fabric: SimulatedFabric, other: str) -> bool:
         """Return whether bytes pass between a node and one of ``fabric``, which may be this one."""
@@ -203,7 +215,8 @@ class SimulatedFabric:
         relay = self.relays.get(uri)
         if relay is None or relay.ended or relay.migration is not None or relay.files is not None:
             raise HypervisorError(f"{uri} accepts no connection")
-        if not self.linked(source, relay.destination):
+        is_cut = self.is_cut(relay.dialled, source, relay.destination)
+        if is_cut or not self.linked(source, relay.destination):
             raise HypervisorError(f"{relay.destination} is unreachable")
         if not self.nodes[relay.destination].libvirtd_runs:
             raise HypervisorError(f"the libvirtd of {relay.destination} does not answer")
@@ -254,8 +267,18 @@ class SimulatedRelays:
             raise Unavailable(f"{target.node_name} rejects the token of {name}")
         if not self._fabric.linked(self._address, relay.destination):
             raise Unavailable(f"{target.node_name} is unreachable")
-        relay.used = True
+        relay.used, relay.dialled = True, target.address if for_agent else ""
         return name
+
+    async def check_path(self, path: MigrationPath, test: PathTest) -> PathCheck:
+        here, there = self._address, path.ordinary_relay
+        if test is PathTest.ROUTE:
+            return PathCheck()
+        if not self._fabric.linked(here, there):
+            return PathCheck(unchecked="the other node accepts no connection on either network")
+        if self._fabric.is_cut(path.relay, here, there):
+            return PathCheck(fault="the other node answers only at its ordinary address")
+        return PathCheck()
 
     async def send(self, name: str, vault: VaultPlace, token: str, socket: str) -> None:
         disk, vaults = self._fabric.open_disks.get(socket), self._fabric.vaults

@@ -48,7 +48,7 @@ class SimulatedMigration:
         self.done: asyncio.Future[None] = asyncio.get_running_loop().create_future()
         self.done.add_done_callback(lambda done: done.exception())
         self.began_s = asyncio.get_running_loop().time()
-        relay.migration = self
+        relay.migration, relay.dialled = self, outgoing.address
         domain.migration = self
         self._after(fabric.times.prepare_s, self._prepared)
 
@@ -204,7 +204,9 @@ class SimulatedMigration:
         """Return whether the two nodes can reach each other; otherwise retry, and fail after
         ``stall_timeout_s``.
         """
-        if self._fabric.linked(self._source.address, self._destination.address):
+        ends = (self._source.address, self._destination.address)
+        is_cut = not self.switched and self._fabric.is_cut(self._relay.dialled, *ends)
+        if self._fabric.linked(*ends) and not is_cut:
             self._stalled_since = None
             return True
         now_s = asyncio.get_running_loop().time()

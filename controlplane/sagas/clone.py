@@ -44,11 +44,12 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.file_jobs import REBOOT_LIMIT, copy_files, note_if_uncompressed, order_files
+from controlplane.sagas.migration_choice import require_network
 from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import UEFI_READ_WITHIN, tie_by_uefi
 from shared.derived.vm_properties import PLACED, condition, disks_change, written_files
-from shared.errors import FieldError, NotFound, StateConflict, Unavailable
+from shared.errors import FieldError, MigrationNetworkDown, NotFound, StateConflict, Unavailable
 from shared.messages.file_orders import EndFileFetch, FetchFiles, FileCopy, WithdrawFiles
 from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
@@ -76,6 +77,8 @@ async def _place(context: StepContext) -> Outcome:
         node = context.state.nodes[clone.status.node].record
         if why := "; ".join(image_faults(clone, _original(context), node.shared_pools)):
             raise StepFailed(problem("unschedulable", why))
+        if source := _original(context).status.node:
+            await require_network(context, source, node.id)
         return Done(placed)
     if context.is_over_limit(PLACE_LIMIT) or (named and named not in context.state.nodes):
         known = condition(clone, PLACED)
@@ -281,6 +284,8 @@ def _copies(context: StepContext, original: Vm, clone: Vm) -> Iterator[FileCopy]
 
 def _copy_fault(context: StepContext, fault: Problem) -> Problem:
     """Return the problem for a failed copy; only users who may see nodes get the agent's error."""
+    if fault.code == MigrationNetworkDown.code:  # Its text names no node.
+        return fault
     node = context.state.find(Node, journal_of(context.operation).node)
     agent_error = FieldError(
         f"/nodes/{'' if node is None else node.name}", fault.code, fault.detail

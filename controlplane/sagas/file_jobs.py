@@ -10,6 +10,7 @@ from datetime import timedelta
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.migration_paths import migration_path, with_path
 from controlplane.commands.sagas import note
 from controlplane.commands.upgrade import is_direct_copy
 from controlplane.sagas.context import StepContext, StepFailed, Writes
@@ -66,7 +67,8 @@ async def copy_files(
         if is_direct_copy(state, (sender, receiver), pools, from_to):
             offering = replace(offering, files=tuple(file.original for file in order.files))
         offered = await order_files(context, source, offering)
-        order = replace(order, peer=sender.name, offer=offered.offer)
+        offer = offered.offer and with_path(offered.offer, migration_path(state, receiver, sender))
+        order = replace(order, peer=sender.name, offer=offer)
     job = await order_files(context, destination, order)
     if job.bytes_total:  # A restarted agent does not know at first where it resumes.
         context.report_progress(job.bytes_done, job.bytes_total, job.figures)

@@ -57,6 +57,7 @@ from controlplane.sagas.migration_choice import (
     journal_of,
     no_destination,
     node_of,
+    require_network,
 )
 from controlplane.sagas.migration_losses import destination_writes, node_lost, reason_to_wait
 from controlplane.sagas.migration_outcome import DestinationWrites, MigrationOutcome, verdict
@@ -120,6 +121,7 @@ async def _precheck(context: StepContext) -> Outcome:
         return _await_answer(context, unreachable)
     if blockers:
         raise StepFailed(blocked(vm, blockers))
+    await require_network(context, claim.source, claim.destination)
     return _await_networks(context, vm, claim, PRECHECK_LIMIT) or Done(unchanged)
 
 

@@ -30,7 +30,7 @@ from controlplane.sagas.copy_space import (
 )
 from controlplane.sagas.migration_queue import await_slot, first_free, yield_queue_position
 from controlplane.sagas.migration_refusals import blocked, unschedulable
-from controlplane.sagas.preflight import blockers_of
+from controlplane.sagas.preflight import blockers_of, path_fault
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import Candidate, explain, plan
 from controlplane.scheduler.reasons import ReasonCode, lacks_helpers_memory
@@ -152,6 +152,13 @@ async def ask_blockers(
         node_of(context, source_id),
         node_of(context, destination_id),
     )
+
+
+async def require_network(context: StepContext, source_id: str, destination_id: str) -> None:
+    """Raise StepFailed if the migration network between two nodes is down."""
+    ends = (node_of(context, source_id), node_of(context, destination_id))
+    if down := await path_fault(context.nodes.ask, context.operation.id, context.state, *ends):
+        raise StepFailed(problem(down.code, str(down)))
 
 
 def node_of(context: StepContext, node_id: str) -> Node:

@@ -9,14 +9,19 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.migration_paths import migration_path
+from controlplane.commands.upgrade import KnowsCluster
 from controlplane.scheduler.moves import copied_disks, runs_under
 from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
-from shared.errors import FieldError
+from shared.errors import FieldError, MigrationNetworkDown, NovacronError
 from shared.messages.file_orders import FileJobState, InspectFiles, StoppedFiles
 from shared.messages.queries import (
     DestinationCheck,
     DestinationQuestion,
+    PathCheck,
+    PathQuestion,
+    PathTest,
     Query,
     QueryKind,
     SourceCheck,
@@ -43,6 +48,31 @@ async def blockers_of(
         *_located(source.name, check.blockers),
         *await arrival_blockers(ask, query_id, vm, destination, copied, check),
     )
+
+
+async def check_path(
+    ask: Ask, query_id: str, records: KnowsCluster, source: Node, destination: Node, test: PathTest
+) -> PathCheck:
+    """Have a node check the migration network to another, if copies between them use it."""
+    path = migration_path(records, source, destination)
+    if path is None or source.id == destination.id:
+        return PathCheck()
+    kind, payload = QueryKind.MIGRATION_PATH, pack(PathQuestion(path, test))
+    query = Query(
+        id=f"{query_id}-{kind.value}", kind=kind, vm_id="", domain_name="", payload=payload
+    )
+    try:
+        return unpack(await ask(source.id, query), PathCheck)
+    except NovacronError as error:
+        return PathCheck(unchecked=str(error))
+
+
+async def path_fault(
+    ask: Ask, query_id: str, records: KnowsCluster, source: Node, destination: Node
+) -> MigrationNetworkDown | None:
+    """Return the error for a copy whose migration network is known to be down."""
+    check = await check_path(ask, query_id, records, source, destination, PathTest.CONNECTION)
+    return MigrationNetworkDown.because(check.fault) if check.fault else None
 
 
 async def arrival_blockers(

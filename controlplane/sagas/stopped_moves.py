@@ -38,6 +38,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.file_jobs import REBOOT_LIMIT, copy_files, note_if_uncompressed, order_files
+from controlplane.sagas.migration_choice import require_network
 from controlplane.sagas.migration_losses import node_lost
 from controlplane.sagas.migration_queue import await_slot, first_free, yield_queue_position
 from controlplane.sagas.preflight import stopped_blockers, stopped_vm_files
@@ -129,6 +130,7 @@ async def _admit(context: StepContext, vm: Vm) -> Outcome:
     found, blockers = await stopped_blockers(ask, query_id, vm, source, chosen, for_move=True)
     if blockers:
         raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot migrate", blockers))
+    await require_network(context, source.id, chosen.id)
     parts = context.parts
     return Done(begin_copy(chosen.id, found, parts.capacity.check_cold, parts.limits))
 

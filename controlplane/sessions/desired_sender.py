@@ -10,13 +10,14 @@ from collections.abc import Callable, Mapping, Sequence
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.migration_paths import migration_path
 from controlplane.commands.upgrade import REVIEW_LEVEL, is_direct_copy
 from controlplane.crypto.encryption import Encryptor
 from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of, is_repeated, task_in
 from controlplane.sessions.firewalls import with_firewalls
 from controlplane.sessions.image_orders import image_orders
-from controlplane.sessions.migration_secrets import with_secrets
+from controlplane.sessions.migration_secrets import over_path, with_secrets
 from controlplane.sessions.pools import PoolAssignments
 from controlplane.sessions.record_copies import due_copies, mark_outdated_copies
 from controlplane.sessions.session import AgentSession
@@ -164,8 +165,12 @@ class DesiredSender:
             return desired
         order = with_secrets(stored.record, desired.migration, self._migration_report)
         if order.operation and (claim := stored.record.status.migration) is not None:
-            ends = (self._state.find(Node, end or "") for end in (claim.source, claim.destination))
+            ends = [self._state.find(Node, end or "") for end in (claim.source, claim.destination)]
             order = replace(order, direct=is_direct_copy(self._state, ends))
+            # The source sends the guest to its target; the destination fetches the files.
+            caller, callee = ends if order.target else ends[::-1]
+            if path := migration_path(self._state, caller, callee):
+                order = over_path(order, path)
         return replace(desired, migration=order)
 
     def _grants_pivots(self) -> bool:

@@ -6,8 +6,10 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
+from controlplane.commands.network.migration_paths import with_path
 from shared.journals.migration import MigrationStage
 from shared.messages.protocol import MigrationOrder, MigrationReport, MigrationRole
+from shared.messages.queries import MigrationPath
 from shared.model import Vm
 
 # The stages in which a node needs data that the other node has prepared.
@@ -32,3 +34,12 @@ def with_secrets(
     if report is None or report.generation != claim.generation:
         return order
     return replace(order, files=report.files) if comes else replace(order, target=report.target)
+
+
+def over_path(order: MigrationOrder, path: MigrationPath) -> MigrationOrder:
+    """Return an order whose memory and disks take the migration network.
+
+    libvirt's messages stay on the ordinary network, so that a transfer can be aborted cleanly.
+    """
+    target = order.target and replace(order.target, address=path.remote, path=path)
+    return replace(order, target=target, files=order.files and with_path(order.files, path))

@@ -85,6 +85,8 @@ class MigrationFacts(Struct, frozen=True):
     relay: str = ""
     tls: bool = False
     over_images: bool = False
+    network_address: str = ""
+    network_relay: str = ""
 
 
 class ForeignLoad(Struct, frozen=True):
@@ -172,6 +174,7 @@ class Inventory(Struct, frozen=True):
     has_watchdog: bool = False
     machine_type: str = ""
     needs_reboot: bool = False
+    ipv6_addresses: tuple[str, ...] = ()
 
 
 class NodeOff(Struct, frozen=True):

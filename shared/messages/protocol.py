@@ -15,7 +15,7 @@ from shared.journals.migration import CopyFigures, EndState, MigrationFigures, M
 from shared.journals.peers import Counterpart, Departed
 from shared.messages.hardware import HardwareReport
 from shared.messages.pools import DesiredPools
-from shared.messages.queries import Answer, Query
+from shared.messages.queries import Answer, MigrationPath, Query
 from shared.messages.record_copies import RecordCopies
 from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, PoolFile, Port
@@ -99,6 +99,8 @@ class MigrationTarget(Struct, frozen=True, kw_only=True, gc=False):
     layout: DestinationLayout
     fetched_bytes: int = 0
     over_images: dict[str, str] = {}
+    # Set by the leader if ``address`` is in the migration network.
+    path: MigrationPath | None = None
 
     def __repr__(self) -> str:
         return f"MigrationTarget(node_name={self.node_name!r}, …)"  # the token stays out of logs
@@ -124,6 +126,8 @@ class FilesOffer(Struct, frozen=True, kw_only=True, gc=False):
     direct: bool = False
     # The node that offers, if it belongs to another cluster.
     foreign: ForeignNode | None = None
+    # Set by the leader if ``relay`` is in the migration network.
+    path: MigrationPath | None = None
 
     def __repr__(self) -> str:
         return f"FilesOffer(relay={self.relay!r}, …)"  # the tokens stay out of logs

@@ -37,6 +37,7 @@ class QueryKind(OpenEnum):
     MARKS = "marks"  # ``ClusterMarks`` to keep, or none to read them; from schema level 7 on
     WATCHDOG = "watchdog"  # JSON for and from ``novacron_watchdog``; the same
     BROWSE = "browse"  # an order of ``shared/messages/browse_orders.py``; the same
+    MIGRATION_PATH = "migration_path"  # a ``PathQuestion``; the same
     UNKNOWN = "unknown"
 
 
@@ -86,6 +87,40 @@ class DestinationQuestion(Struct, frozen=True, kw_only=True):
 
 class DestinationCheck(Struct, frozen=True, kw_only=True):
     blockers: tuple[FieldError, ...] = ()
+
+
+class MigrationPath(Struct, frozen=True, kw_only=True, gc=False):
+    """The way from a node's ``local`` migration address to another's ``remote`` one.
+
+    ``relay`` is the other's ``host:port`` there. ``ordinary_relay`` carries no data: it tells a
+    network that is down from a node that is.
+    """
+
+    local: str
+    remote: str
+    relay: str
+    ordinary_relay: str
+
+
+class PathTest(OpenEnum):
+    """Each test includes those before it. ROUTE sends nothing, and the others take up to 7 s."""
+
+    ROUTE = "route"
+    CONNECTION = "connection"
+    MTU = "mtu"
+    UNKNOWN = "unknown"
+
+
+class PathQuestion(Struct, frozen=True):
+    path: MigrationPath
+    test: PathTest
+
+
+class PathCheck(Struct, frozen=True, kw_only=True):
+    """``fault`` says why the path does not work, ``unchecked`` why that is not known."""
+
+    fault: str = ""
+    unchecked: str = ""
 
 
 class RevertCheck(Struct, frozen=True, kw_only=True):

@@ -98,13 +98,16 @@ class MigrationFacts(Struct, frozen=True, kw_only=True, gc=False):
     messages.
 
     ``tls``: its QEMU has the certificates that encrypt migrations. ``over_images``: its agent can
-    use its copies of images as backing files for incoming VMs.
+    use its copies of images as backing files for incoming VMs. ``network_address`` and
+    ``network_relay`` are in the migration network; empty if the node has none.
     """
 
     address: str
     relay: str
     tls: bool
     over_images: bool = False
+    network_address: str = ""
+    network_relay: str = ""
 
 
 class ForeignLoad(Struct, frozen=True, kw_only=True, gc=False):

@@ -94,7 +94,10 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
 }
 
 # Parts of those, which run alone if they are named.
-PARTS: dict[str, Callable[[], list[BenchResult]]] = {"copies": bench_copies.run}
+PARTS: dict[str, Callable[[], list[BenchResult]]] = {
+    "copies": bench_copies.run,
+    "migration-network": bench_migrate.run_network,
+}
 
 # The API, placement and memory in five minutes: fewer rounds, with the same gates.
 QUICK: dict[str, Callable[[], list[BenchResult]]] = {

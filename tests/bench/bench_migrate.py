@@ -21,19 +21,22 @@ import statistics
 import subprocess
 import tempfile
 import time
-from contextlib import ExitStack
+from contextlib import ExitStack, closing
 from pathlib import Path
 
 from lxml import etree
 from msgspec import Struct
 
 from agent.migration.convergence import DOWNTIME_FIRST_MS
+from controlplane.cli.vm.state import node_of
 from shared.model import BootSpec, NicSpec, VmSpec
 from tests.bench.bootstrap import upper_bound
 from tests.bench.result import BenchResult, figure
 from tests.lab.api import LabApi
 from tests.lab.cluster import Lab, LabPlan
+from tests.lab.network import throttled
 from tests.lab.scenarios.byte_relay import ByteRelay
+from tests.lab.scenarios.migration_network import MigrationNetwork
 from tests.lab.scenarios.virsh_migration import VirshMigration
 
 # The difference of one pair has a standard deviation of 500 ms, nearly all of it QEMU's transfer.
@@ -50,6 +53,16 @@ TWIN_UUID = "5f0c1d52-51c6-4bb5-9b1c-6e6f76616302"
 TWIN_MAC = "52:00:00:00:be:1c"
 # A guest under emulation has booted in this time, and idles.
 BOOT_S = 15.0
+SPEC = VmSpec(
+    vcpus=1,
+    memory_mib=MEMORY_MIB,
+    boot=BootSpec(kernel="tiny-kernel", initrd="tiny-initrd", cmdline="console=ttyS0"),
+    nics=(NicSpec(network="lan"),),
+)
+# Each round has two migrations of either kind. On the ordinary network, one would take a minute.
+NETWORK_ROUNDS = 10
+ORDINARY_MBIT_PER_S = 10
+SLOWDOWN_MAX_PERCENT = 20.0
 
 
 class VmBody(Struct, frozen=True, kw_only=True):
@@ -78,7 +91,42 @@ def run() -> list[BenchResult]:
             if a is not b
         }
         pairs = [pair for _ in range(COUPLES) for pair in _couple(lab, api, ways)]
-    return _evaluated(pairs)
+    return [*_evaluated(pairs), *run_network()]
+
+
+def run_network() -> list[BenchResult]:
+    """Migrate a guest through a migration network, with and without a slow ordinary network."""
+    times: dict[bool, list[float]] = {False: [], True: []}
+    with Lab(LabPlan(nodes=2)) as lab, closing(lab.api()) as api:
+        MigrationNetwork(lab)
+        api.wait(api.create_vm(VmBody(name=NAME, spec=SPEC)))
+        time.sleep(BOOT_S)
+        _there_and_back_ms(lab, api, is_throttled=False)
+        for number in range(NETWORK_ROUNDS):
+            for is_throttled in (bool(number % 2), not number % 2):
+                times[is_throttled] += _there_and_back_ms(lab, api, is_throttled=is_throttled)
+    usual_ms, throttled_ms = statistics.median(times[False]), statistics.median(times[True])
+    percent = 100 * (throttled_ms / usual_ms - 1)
+    return [
+        figure("migrate.network_median", usual_ms, "ms"),
+        figure("migrate.network_throttled_median", throttled_ms, "ms"),
+        BenchResult(
+            name="migrate.network_slowdown",
+            value=round(percent, 1),
+            unit="%",
+            gate=f"at most {SLOWDOWN_MAX_PERCENT:.0f}",
+            holds=percent <= SLOWDOWN_MAX_PERCENT,
+        ),
+    ]
+
+
+def _there_and_back_ms(lab: Lab, api: LabApi, *, is_throttled: bool) -> list[float]:
+    with ExitStack() as stack:
+        for node in lab.nodes if is_throttled else ():
+            stack.enter_context(throttled(node.name, mbit_per_s=ORDINARY_MBIT_PER_S))
+        home = node_of(api.vm(NAME))
+        away = next(node.name for node in lab.nodes if node.name != home)
+        return [_novacron_ms(api, name)[0] for name in (away, home)]
 
 
 def _couple(lab: Lab, api: LabApi, ways: dict[tuple[str, str], str]) -> list[Pair]:
@@ -160,13 +208,7 @@ def _virsh_ms(migration: VirshMigration) -> tuple[float, float]:
 def _start_both(lab: Lab, api: LabApi) -> None:
     """Make our VM on the first node, and its twin there, from the XML of ours."""
     node = lab.nodes[0]
-    spec = VmSpec(
-        vcpus=1,
-        memory_mib=MEMORY_MIB,
-        boot=BootSpec(kernel="tiny-kernel", initrd="tiny-initrd", cmdline="console=ttyS0"),
-        nics=(NicSpec(network="lan"),),
-    )
-    api.wait(api.create_vm(VmBody(name=NAME, spec=spec)))
+    api.wait(api.create_vm(VmBody(name=NAME, spec=SPEC)))
     vm = api.vm(NAME)
     if api.vm(NAME).status.node != lab.state().nodes[0].id:
         api.wait(api.act(NAME, "migrate", {"destination": node.name}))

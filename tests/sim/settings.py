@@ -56,6 +56,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     Without ``markers``, shared pools are not verified, and nodes report each change of free space;
     the seeds of most planted bugs depend on that.
     With ``direct_copies``, most nodes have ``novacron-files.socket``, and copies are interrupted.
+    In one of ``migration_network_every`` of those, nodes have a migration network that fails.
     ``webhooks`` get the events, also days after all else has come to rest.
     ``tpms``: guests keep secrets in TPMs; no seed has an upgrade then, and ``backups`` must be off.
     Seeds without an upgrade whose remainder of ``RESTORES_CYCLE`` is in ``restores`` have all that
@@ -94,6 +95,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     new_qemu_every: int = 0
     markers: bool = False
     direct_copies: bool = False
+    migration_network_every: int = 0
     webhooks: bool = False
     tpms: bool = False
     restores: tuple[int, ...] = ()
@@ -135,6 +137,7 @@ EVERYTHING = SimulationSettings(
     virtual_ips_every=9,
     markers=True,
     direct_copies=True,
+    migration_network_every=5,
     restores=(2, 6, 8, 10),
 )
 

@@ -252,6 +252,9 @@ class Run:
             self._files = BackupFiles(cluster, replay, self._seed, workload.client.outcomes)
         if self._settings.direct_copies:
             self._copies = CopyTrouble(cluster, replay, self._seed, workload.client.outcomes)
+            every = self._settings.migration_network_every
+            if every > 0 and (self._seed - 4) % every == 0 and not self._upgrades:
+                self._copies.add_migration_network()
         if self._settings.webhooks:
             story = self._with_webhooks(cluster, workload, story)
         return story

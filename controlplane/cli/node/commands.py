@@ -324,6 +324,7 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         *_fencing_fields(seen),
         *_since_restore(seen),
         ("Address", seen.address or out.NOTHING),
+        *_address_fields(seen, has),
         ("VMs", str(allocated.vms)),
         ("CPUs", f"{has.cpus}, {allocated.vcpus:g} vCPUs allocated"),
         (
@@ -346,6 +347,15 @@ def _node_fields(seen: NodeView, now: datetime) -> list[tuple[str, str]]:
         *_machines(seen),
         ("Created", f"{out.stamp(seen.created_at)} ({out.age(seen.created_at, now)} ago)"),
     ]
+
+
+def _address_fields(seen: NodeView, has: Inventory) -> list[tuple[str, str]]:
+    migration = "" if has.migration is None else has.migration.network_address
+    others = [
+        a for a in (*has.addresses, *has.ipv6_addresses) if a not in (seen.address, migration)
+    ]
+    fields = (("Migration address", migration), ("Other addresses", "\n".join(others)))
+    return [(name, value) for name, value in fields if value]
 
 
 def _update_fields(seen: NodeView) -> list[tuple[str, str]]:

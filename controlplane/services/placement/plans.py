@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.container_checks import NOT_MOUNTED, unmounted_volumes
 from controlplane.commands.deleted.keeping import deletion_outcome
+from controlplane.commands.network.migration_paths import ordinary_network_notes
 from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.crypto.encryption import available
@@ -257,6 +258,8 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
     exposed = same_node_notes(context.state.standby_series_of(vm.id), target.record)
     copied = copied_disks(vm, source, target.record)
     copy_gib = sum(disk.size_gib for disk in vm.spec.disks if disk.name in copied)
+    if copied or not is_stopped(vm):
+        planned = with_network_note(context, planned, source)
     planned = replace(planned, notes=(*planned.notes, *exposed), copy_gib=copy_gib)
     if not loses_writes(qemu) or is_stopped(vm) or not copied:
         return planned
@@ -266,6 +269,14 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
         "migrating it"
     )
     return replace(planned, notes=(*planned.notes, message))
+
+
+def with_network_note(context: Context, planned: PlannedVm, source: Node) -> PlannedVm:
+    """Return a planned copy with a note if it cannot use the migration network."""
+    if (target := context.state.find(Node, planned.target or "")) is None:
+        return planned
+    notes = ordinary_network_notes(context.state, source, target)
+    return replace(planned, notes=(*planned.notes, *notes))
 
 
 def plan_view(kind: str, vms: tuple[PlannedVm, ...], revision: str) -> PlanView:

@@ -24,7 +24,7 @@ from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.placement.placement import hypothetical_vm, planned
-from controlplane.services.placement.plans import plan_view, planned_vm
+from controlplane.services.placement.plans import plan_view, planned_vm, with_network_note
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import PlannedSpec, PlannedVm, PlanView, coded
 from controlplane.services.schemas.requests import CloudInit, NewVm
@@ -148,7 +148,9 @@ async def plan_clone(
     """Return where a clone would be made. Raises what ``clone_vm`` raises, except for no node."""
     revision = cluster_revision(context.state)
     clone = _checked(context, principal, reference, order)
-    return plan_view(CLONE, (await _planned_clone(context, principal, clone, order),), revision)
+    plan = await _planned_clone(context, principal, clone, order)
+    source = find_node(context, clone.original.status.node or "").record
+    return plan_view(CLONE, (with_network_note(context, plan, source),), revision)
 
 
 def _checked(context: Context, principal: Principal, reference: str, order: CloneOrder) -> _Clone:

@@ -21,7 +21,7 @@ from controlplane.sagas.copy_space import (
 )
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.migration_refusals import with_group_hint
-from controlplane.sagas.preflight import arrival_blockers, blockers_of, stopped_blockers
+from controlplane.sagas.preflight import arrival_blockers, blockers_of, path_fault, stopped_blockers
 from controlplane.scheduler.moves import avoiding, leaving_request
 from controlplane.scheduler.place import plan
 from controlplane.scheduler.reasons import ReasonCode
@@ -30,7 +30,13 @@ from controlplane.services.dry_run import dry_run
 from controlplane.services.history.operations import find_operation, list_operations, show_operation
 from controlplane.services.operation_starts import start_operation
 from controlplane.services.placement.placement import only_node, placement_view, snapshot_now
-from controlplane.services.placement.plans import MOVE, plan_view, planned_vm, with_copy_note
+from controlplane.services.placement.plans import (
+    MOVE,
+    plan_view,
+    planned_vm,
+    with_copy_note,
+    with_network_note,
+)
 from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.migration_views import MigrationList, MigrationView
 from controlplane.services.schemas.plan_views import PlannedVm, PlanView, ReasonView
@@ -191,12 +197,13 @@ async def _planned_place(
     vm = context.state.vms[vm_id].record
     assert vm.status.node is not None, "the rehearsal asked for that"
     source = find_node(context, vm.status.node).record
-    return replace(
+    planned = replace(
         planned_vm(context, vm, MOVE, None),
         target=target,
         target_name=_node_name(context.state, target),
         reasons=(await _ask_nodes(context, principal, vm, source, target))[0],
     )
+    return planned if is_stopped(vm) else with_network_note(context, planned, source)
 
 
 def _query_id(principal: Principal, vm: Vm) -> str:
@@ -228,7 +235,12 @@ async def _ask_nodes(
     except NovacronError as error:
         message = str(error) if principal.sees_cell else "a node does not respond: try again"
         return (ReasonView(code=error.code, message=message),), ()
-    return _reasons(principal, blockers), notes
+    reasons, copies = _reasons(principal, blockers), bool(notes) or not is_stopped(vm)
+    if copies and (
+        down := await path_fault(context.ask, query_id, context.state, source, destination)
+    ):
+        reasons += (ReasonView(code=down.code, message=str(down)),)
+    return reasons, notes
 
 
 def _reasons(principal: Principal, blockers: tuple[FieldError, ...]) -> tuple[ReasonView, ...]:

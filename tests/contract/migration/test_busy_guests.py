@@ -16,6 +16,7 @@ from agent.hypervisor.port import DomainDefinition, Hypervisor
 from agent.migration import convergence
 from agent.migration.convergence import DOWNTIME_FIRST_MS
 from agent.migration.job import MigrationJob, monitor
+from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from shared.model import BootSpec
 from shared.parts.spec_parts import USUAL_DOWNTIME_MS, MigrationSpec
 from shared.parts.virtualization import EMULATION, KVM, KvmCause, KvmFinding
@@ -87,7 +88,15 @@ def watch(driver: Hypervisor, migrate: Any, own_ms: int = 300, **options: Any) -
     wanted = desired(domain_name=NAME)
     spec = replace(wanted.spec, migration=MigrationSpec(max_downtime_ms=own_ms))
     job, order = MigrationJob(), replace(TRANSFER_ORDER, **options)
-    watching = monitor(job, driver, replace(wanted, spec=spec), order, migrate, lambda _: None)
+    watching = monitor(
+        job,
+        driver,
+        SimulatedRelays(SimulatedFabric(), ""),
+        replace(wanted, spec=spec),
+        order,
+        migrate,
+        lambda _: None,
+    )
     job.task = asyncio.ensure_future(watching)
     return job
 

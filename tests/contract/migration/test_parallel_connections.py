@@ -12,6 +12,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.migration.job import MigrationJob, monitor
+from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from controlplane.crypto import pki
 from shared.journals.migration import EndState
 from tests.contract import libvirt_process as processes
@@ -110,7 +111,13 @@ async def test_cancelled_migration_ends_although_its_destination_does_not_read(
             world.break_relay()
         async with asyncio.timeout(CANCEL_LIMIT_S):
             await monitor(
-                job, source, desired(domain_name=NAME), ORDER, lambda: move, lambda _: None
+                job,
+                source,
+                SimulatedRelays(SimulatedFabric(), ""),
+                desired(domain_name=NAME),
+                ORDER,
+                lambda: move,
+                lambda _: None,
             )
         assert job.fault is not None
         await until_state(source, EndState.RUNNING)

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from agent.libvirt.migration import live
 from agent.migration import convergence
 from agent.migration.job import MigrationJob, monitor
+from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
 from controlplane.crypto import pki
 from shared.journals.migration import EndState
 from shared.text.units import GIB, MIB
@@ -107,6 +108,7 @@ async def test_transfer_over_one_connection_is_cancelled_before_the_limit(
         await monitor(
             job,
             source,
+            SimulatedRelays(SimulatedFabric(), ""),
             desired(domain_name=NAME),
             replace(TRANSFER_ORDER, connections=connections),
             lambda: source.migrate(NAME, 1, there),

@@ -32,7 +32,14 @@ from shared.journals.migration import MigrationFigures
 from shared.messages.foreign_domains import ForeignDomain
 from shared.messages.pools import DesiredPool, PoolTrial
 from shared.messages.protocol import DestinationLayout
-from shared.messages.queries import DestinationQuestion, KsmReport, SourceCheck
+from shared.messages.queries import (
+    DestinationQuestion,
+    KsmReport,
+    MigrationPath,
+    PathCheck,
+    PathTest,
+    SourceCheck,
+)
 from shared.messages.samples import Sample
 from shared.messages.vault import VaultPlace
 from shared.parts.attachments import PoolFile, Port
@@ -437,6 +444,9 @@ class RelaysOfProcess:
         if not for_agent:
             self._observe(SetOut(self._node, vm_id, int(generation)))
         return await self._call(self._relays.open(name, target, token, for_agent=for_agent))
+
+    async def check_path(self, path: MigrationPath, test: PathTest) -> PathCheck:
+        return await self._call(self._relays.check_path(path, test))
 
     async def send(self, name: str, vault: VaultPlace, token: str, socket: str) -> None:
         await self._call(self._relays.send(name, vault, token, socket))

@@ -95,6 +95,7 @@ class SimNode:
         self.is_previous = False
         self.is_gone = False
         self.labels: dict[str, str] = {}
+        self.migration_address = ""
         self._main: asyncio.Task[None] | None = None
         self.powered = True
         self.watchdog: SimulatedWatchdog | None = None
@@ -246,6 +247,8 @@ class SimNode:
             name=self.node_name,
             address=self.name,
             relay_address=self.name,
+            migration_address=self.migration_address,
+            migration_relay=self.migration_address,
             labels=self.labels,
             boot_id=self.libvirtd.boot_id,
             incarnation=process.incarnation,

@@ -1,4 +1,4 @@
-"""Interrupts direct copies, and watches their checkpoints and the files that they bring.
+"""Interrupts direct copies and the migration network, and watches checkpoints, files and paths.
 
 This module has its own source of randomness: it draws nothing from that of other parts.
 """
@@ -11,6 +11,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import Any
 
+from agent.simulated.fabric import MIGRATION_SUFFIX
 from shared.derived.vm_properties import files_of, moves_by_file
 from shared.model import Node, Vm
 from tests.sim.cluster import SimCluster
@@ -27,7 +28,9 @@ from tests.sim.observers.events import (
 )
 from tests.sim.observers.replay import Replay
 
-UNIT_SHARE = 0.8
+UNIT_SHARE = NETWORK_SHARE = 0.8
+# Of the time, in which one node is cut off from the migration network.
+UNPLUGGED_SHARE = 0.3
 # Without a limit, a file takes a second. With these it takes 8 and 32.
 LIMITS_MIB_PER_S = (0, 0, 128, 32)
 INTERRUPT_S = (1.0, 20.0)
@@ -50,16 +53,29 @@ class CopyTrouble:
         self._replay = replay
         self._rng = random.Random(f"direct copies of {seed}")
         self._outcomes = outcomes
+        self._network_rng = random.Random(f"migration network of {seed}")
+        self._on_network: list[str] = []
         # Nodes that may never be told of a copy's end. They delete its checkpoint after days.
         self._untold: set[str] = set()
         for node in cluster.nodes.values():
             node.state.has_files_unit = self._rng.random() < UNIT_SHARE
+
+    def add_migration_network(self) -> None:
+        """Give most nodes a migration address; call it before the agents start."""
+        for name, node in self._cluster.nodes.items():
+            if self._network_rng.random() < NETWORK_SHARE:
+                node.migration_address = name + MIGRATION_SUFFIX
+                self._on_network.append(name)
 
     async def run(self, duration_s: float) -> None:
         loop = asyncio.get_running_loop()
         end_s = loop.time() + duration_s
         while loop.time() < end_s:
             await asyncio.sleep(self._rng.uniform(*INTERRUPT_S))
+            self._cluster.fabric.unplugged.clear()
+            if self._on_network and self._network_rng.random() < UNPLUGGED_SHARE:
+                self._cluster.fabric.unplugged.add(self._network_rng.choice(self._on_network))
+                self._outcomes["migration network: cut"] += 1
             relays = self._cluster.fabric.relays.values()
             if busy := [
                 relay for relay in relays if relay.files and relay.used and not relay.ended
@@ -72,6 +88,7 @@ class CopyTrouble:
                     start_agent(self._cluster.nodes[name])
                 else:
                     relay.end()
+        self._cluster.fabric.unplugged.clear()
 
     def faults(self, event: SimEvent) -> Iterator[UsedPartialCopy | WrongArrival]:
         """Yield what is wrong with the files of a guest that has started or arrived."""
@@ -91,6 +108,10 @@ class CopyTrouble:
             if name not in self._untold:
                 for work in node.state.storage.resumable:
                     yield f"{name} still has the checkpoint of {work}"
+        for name, relay in self._cluster.fabric.relays.items():
+            is_due = {relay.source_node, relay.destination} <= {*self._on_network}
+            if relay.dialled and is_due != relay.dialled.endswith(MIGRATION_SUFFIX):
+                yield f"the data of {name} took the wrong network, to {relay.dialled}"
 
     def _differences(self, vm: Vm, event: Arrived) -> Iterator[str]:
         """Compare the backing files that a live migration has copied with their originals."""

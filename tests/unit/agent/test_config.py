@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from agent.config import AgentConfig, DevicesConfig, HypervisorConfig, check_pools
-from shared.errors import ConfigInvalid
+from agent.config import AgentConfig, DevicesConfig, HypervisorConfig, check_identity, check_pools
+from shared.errors import ConfigInvalid, FieldError
 from shared.runtime.config import load_config
 from tests.worlds.agent.config import NODE
 
@@ -42,3 +42,26 @@ def test_every_fault_of_devices_is_told_at_once(tmp_path: Path) -> None:
         ("/devices/A B", "invalid"),
     ]
     assert "must be PCI addresses, such as 0000:3b:00.0" in str(refused.value)
+
+
+@pytest.mark.parametrize(
+    ("address", "listen", "pointers"),
+    [
+        ("fd40::1", "0.0.0.0:8445", []),
+        ("10.0.40.1", "[::]:8445", []),
+        ("fe80::1%eth0", "0.0.0.0:8445", ["/migration_address"]),
+        ("n1.example", "0.0.0.0:8445", ["/migration_address"]),
+        ("10.0.40.1/24", "10.0.0.1:8445", ["/migration_address", "/relay/listen"]),
+    ],
+)
+def test_migration_address_is_an_ip_address_at_which_the_relay_listens(
+    tmp_path: Path, address: str, listen: str, pointers: list[str]
+) -> None:
+    file = tmp_path / "agent.toml"
+    file.write_text(f"migration_address = '{address}'\n{NODE}[relay]\nlisten = '{listen}'\n")
+    errors: tuple[FieldError, ...] = ()
+    try:
+        check_identity(load_config(file, AgentConfig, {}))
+    except ConfigInvalid as refused:
+        errors = refused.errors
+    assert [error.pointer for error in errors] == pointers

@@ -1,7 +1,10 @@
 ---
 agent_node_name: "{{ inventory_hostname }}"
-# This node's address for other nodes; migrations arrive here.
+# This node's address for other nodes; without a migration network, migrations arrive here.
 agent_address: "{{ novacron_address }}"
+# This node's IP address in a dedicated network for migrations, clones and standbys. Set it in the inventory, where the
+# firewalls of the other nodes find it.
+agent_migration_address: ""
 agent_controlplane: >-
   {{ groups['novacron_controlplane'] | map('extract', hostvars, 'novacron_address') | map('novacron.cluster.in_url') | map('regex_replace', '$', ':8444') }}
 agent_log_level: info

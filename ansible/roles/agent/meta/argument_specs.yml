@@ -13,6 +13,10 @@ argument_specs:
         description: The node's address for other nodes.
         type: str
         default: "{{ novacron_address }}"
+      agent_migration_address:
+        description: The node's IP address in a dedicated network for migrations, clones and standbys.
+        type: str
+        default: ""
       agent_controlplane:
         description: Each replica's address for agents, as C(address:port).
         type: list

@@ -8,6 +8,10 @@
 - name: Check the settings for peers
   ansible.builtin.import_tasks: peers_check.yml
 
+- name: Check the migration address
+  ansible.builtin.include_tasks: migration_check.yml
+  when: agent_migration_address is truthy
+
 # QEMU recommends a desktop's libraries.
 - name: Install QEMU
   ansible.builtin.include_role:

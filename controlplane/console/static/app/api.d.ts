@@ -3868,7 +3868,8 @@ export type InstanceState = "error" | "gone" | "pending" | "running" | "stopped"
  * each `unresponsive` or `full`. `limits_cpu` and `limits_nics`: it can enforce these limits of
  * VMs. `ksm`: KSM runs, or has merged pages. `copies_directly`: it has `novacron-files.socket`.
  * `machine_type` is that of new guests. `has_watchdog`: `novacron-watchdog` is installed.
- * `needs_reboot`: an update of its packages asks for a reboot.
+ * `needs_reboot`: an update of its packages asks for a reboot. `ipv6_addresses` are the
+ * machine's own, except link-local and temporary ones.
  */
 export interface Inventory {
   cpus: number;
@@ -3912,6 +3913,7 @@ export interface Inventory {
   has_watchdog: boolean;
   machine_type: string;
   needs_reboot: boolean;
+  ipv6_addresses: string[];
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */
@@ -4510,13 +4512,16 @@ export interface MigrateOrderInput {
 /**
  * The addresses for migrations to a node: `address` for memory, `relay` for libvirt's messages.
  * `tls`: its QEMU has the certificates that encrypt migrations. `over_images`: its agent can use
- * its copies of images as backing files for incoming VMs.
+ * its copies of images as backing files for incoming VMs. `network_address` and `network_relay`
+ * are in the migration network; empty if the node has none.
  */
 export interface MigrationFacts {
   address: string;
   relay: string;
   tls: boolean;
   over_images: boolean;
+  network_address: string;
+  network_relay: string;
 }
 
 /**

@@ -23,12 +23,13 @@ from controlplane.features.selftest.commands import author_of, name_prefix, star
 from controlplane.sagas.context import StepContext, Waits, Writes
 from controlplane.sagas.migrate import MIGRATION
 from controlplane.sagas.move_disk import MOVING_DISK
+from controlplane.sagas.preflight import check_path
 from shared.derived.problems import problem_of
 from shared.derived.vm_properties import files_of
-from shared.errors import NovacronError
+from shared.errors import MigrationNetworkDown, NovacronError
 from shared.firmware import selftest_guest
 from shared.journals.selftests import TEST_DISK, CheckKind, CheckState, SelftestCase
-from shared.messages.queries import Query, QueryKind
+from shared.messages.queries import PathTest, Query, QueryKind
 from shared.model import AttemptState, DiskSpec, Node, NodeState, Operation, Vm, VmSpec
 from shared.parts.spec_parts import DiskSource, HaSpec, MigrationSpec, PlacementSpec
 from shared.parts.taints import TAINTS_MAX, Toleration
@@ -85,6 +86,8 @@ async def advance_check(context: StepContext, current: CurrentCheck) -> Waits | 
     if not check.operation and check.kind is not CheckKind.START:
         _check_requirements(case, check.kind)
     if not check.operation and check.kind is not CheckKind.CONSOLE:
+        if check.kind is CheckKind.MIGRATE:
+            await _check_migration_network(context, case.node, check.destination)
         return _start(context, current)
     child = context.state.find(Operation, check.operation)
     vm = context.state.find(Vm, case.restored_vm if check.kind is CheckKind.RESTORE else case.vm)
@@ -127,6 +130,19 @@ def _check_requirements(case: SelftestCase, kind: CheckKind) -> None:
             raise CheckSkipped(check.detail)
         if check.state is not CheckState.PASSED:
             raise CheckSkipped(f"the check {check.kind.value} failed")
+
+
+async def _check_migration_network(context: StepContext, *names: str) -> None:
+    """Check both directions at their full MTU, which the small test guest may never use."""
+    one, other = (_node(context, name) for name in names)
+    ask, query_id = context.nodes.ask, context.operation.id
+    for source, destination in ((one, other), (other, one)):
+        found = await check_path(ask, query_id, context.state, source, destination, PathTest.MTU)
+        subject = f"the migration network from {source.name} to {destination.name}"
+        if found.fault:
+            raise CheckFailed(MigrationNetworkDown.code, f"{subject}: {found.fault}")
+        if found.unchecked:
+            raise CheckSkipped(f"{subject} could not be checked: {found.unchecked}")
 
 
 def _start(context: StepContext, current: CurrentCheck) -> Waits | Writes:

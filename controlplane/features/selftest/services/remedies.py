@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from controlplane.features.selftest.sagas import steps as codes
+from shared.errors import MigrationNetworkDown
 from shared.journals.selftests import CheckKind, SelftestCase, SelftestCheck
 
 _LOGS = "read the logs on {node} (journalctl -u novacron-agent -u libvirtd)"
@@ -34,6 +35,10 @@ _BY_CODE = {
     codes.VM_CHANGED: (
         "repeat the test while the node is not being drained and its VMs are not being changed; "
         f"otherwise {_LOGS}"
+    ),
+    MigrationNetworkDown.code: (
+        "check the interfaces with the migration addresses of {node} and {destination} (ip "
+        "address), and the VLAN, MTU and firewall of every switch port between them"
     ),
     "cancelled": "a user cancelled the check's operation: repeat the test",
     "superseded": "a user changed the test VM: repeat the test",

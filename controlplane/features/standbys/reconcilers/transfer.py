@@ -20,12 +20,14 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.network.migration_paths import migration_path, with_path
 from controlplane.commands.tpm import current_firmware, require_tpm_state
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level, is_direct_copy
 from controlplane.crypto.encryption import encrypt_firmware
 from controlplane.features.standbys.commands.series import RecordCopy
 from controlplane.features.standbys.sagas.jobs import ask_standby_node
 from controlplane.reconcilers.term_parts import TermParts
+from controlplane.sagas.preflight import path_fault
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.vm_properties import settings_hold
 from shared.errors import (
@@ -202,6 +204,9 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy
         based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in in_base),
         direct=_is_direct(term.state, transfer),
     )
+    ends = (transfer.source, transfer.destination)
+    if down := await path_fault(term.sessions.ask, copy_id, term.state, *ends):
+        raise down
     captured = await await_job(term, transfer.source.id, capture, is_wanted)
     assert captured.offer is not None, "captured files are offered"
     firmware = _firmware(term, vm, captured.firmware)
@@ -243,6 +248,7 @@ async def _receive(
     resumes = receive.offer.direct
     reminder = _offer_again(capture, receive) if resumes else capture
     offered = StandbyJobState(stage=Stage.DONE)
+    path = migration_path(term.state, transfer.destination, transfer.source)
 
     async def keep_offered() -> None:
         nonlocal offered
@@ -256,7 +262,8 @@ async def _receive(
     def newest() -> ReceiveCopy:
         if resumes and offered.problem is not None:
             raise JobFailed(offered.problem)
-        return replace(receive, offer=offered.offer) if resumes and offered.offer else receive
+        offer = offered.offer if resumes and offered.offer else receive.offer
+        return replace(receive, offer=with_path(offer, path))
 
     keepalive = asyncio.create_task(keep_offered())
     try:

@@ -32,6 +32,8 @@ def test_lists_own_addresses_except_loopback_and_skipped_devices() -> None:
         ):
             run("ip", "address", "add", f"{address}/64", "dev", device, "nodad")
         Path("/proc/sys/net/ipv6/conf/eth0/use_tempaddr").write_text("2")
+        run("ip", "link", "set", "eth0", "up")
+        run("ip", "link", "set", "nc-0a1b", "up")
         run("ip", "address", "add", "fd08::1/64", "dev", "eth0", "nodad", "mngtmpaddr")
         assert "temporary" in run("ip", "address", "show", "eth0")
         assert local_ipv6_addresses(("nc-",)) == ("2001:db8::1", "fd08::1")

@@ -97,6 +97,7 @@ function Migration({ facts }) {
   return h(Facts, {
     facts: [
       ["Address", facts.address],
+      ["Migration network", facts.network_address || "none"],
       [
         "Encrypted",
         facts.tls
