@@ -24,6 +24,7 @@ ADDRESSES = {
 }
 
 
+@pytest.mark.long
 @pytest.mark.skipif(os.geteuid() != 0, reason="builds a network namespace")
 def test_address_is_checked_configured_and_admitted(tmp_path: Path) -> None:
     def play(hosts: dict[str, dict[str, str]]) -> str:

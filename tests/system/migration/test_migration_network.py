@@ -17,6 +17,7 @@ from tests.lab.commands import run
 from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
 from tests.lab.layout import VETH_PREFIX, LabError, tunnel_address
 from tests.lab.link import wait_until
+from tests.lab.runtime import Release
 from tests.lab.scenarios.backup_cell import succeeded
 from tests.lab.scenarios.copy_cell import CopiedVm, CopyCell
 from tests.lab.scenarios.migration_network import MTU, MigrationNetwork
