@@ -411,6 +411,10 @@ class Hypervisor(Protocol):
         """
         ...
 
+    async def close_migration_disks(self, name: str, generation: int) -> None:
+        """Close the connections over which a migration copies disks, which fails it."""
+        ...
+
     async def transfer(self, name: str) -> Transfer | None:
         """Return the progress of a domain's outgoing migration; None when there is none."""
         ...

@@ -484,6 +484,10 @@ class LibvirtDriver:
         close = functools.partial(live.close_cancelled, name=name, generation=generation)
         await self._link.act(close)
 
+    async def close_migration_disks(self, name: str, generation: int) -> None:
+        close = functools.partial(live.close_disk_connections, name=name, generation=generation)
+        await self._link.act(close)
+
     async def transfer(self, name: str) -> Transfer | None:
         return await self._link.read_job(functools.partial(live.transfer, name=name))
 

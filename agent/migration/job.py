@@ -73,7 +73,9 @@ async def monitor(
     """Run ``migrate`` and monitor it to its end; with None, monitor a job that already runs."""
     watch = asyncio.ensure_future(_watch(job, hypervisor, desired, order, progress))
     path = None if order.target is None else order.target.path
-    guard = path and asyncio.ensure_future(_watch_path(job, hypervisor, relays, desired, path))
+    guard = None
+    if path is not None:
+        guard = asyncio.ensure_future(_watch_path(job, hypervisor, relays, desired, order, path))
     try:
         if migrate is None:
             await _until_no_job(hypervisor, desired.domain_name)
@@ -97,18 +99,28 @@ async def monitor(
 
 
 async def _watch_path(
-    job: MigrationJob, hypervisor: Hypervisor, relays: Relays, desired: Desired, path: MigrationPath
+    job: MigrationJob,
+    hypervisor: Hypervisor,
+    relays: Relays,
+    desired: Desired,
+    order: MigrationOrder,
+    path: MigrationPath,
 ) -> None:
     """Have a transfer aborted that stands still because the migration network is down."""
     before = 0
-    while not job.cancel_requested:
+    while True:
         await asyncio.sleep(PATH_PERIOD_S)
         with contextlib.suppress(NovacronError):
             transfer = await hypervisor.transfer(desired.domain_name)
             if transfer is not None and transfer.bytes_done != before:
                 before = transfer.bytes_done
             elif await _note_path_fault(job, relays, path, PathTest.MTU):
-                job.cancel_requested = True
+                try:  # First, since QEMU would wait for the dead connections during the abort.
+                    await hypervisor.close_migration_disks(
+                        desired.domain_name, order.source_generation
+                    )
+                finally:
+                    job.cancel_requested = True
 
 
 async def _note_path_fault(

@@ -399,6 +399,9 @@ class SimulatedDriver:
     async def close_cancelled_migration(self, name: str, generation: int) -> None:
         """A simulated migration ends as soon as it is cancelled."""
 
+    async def close_migration_disks(self, name: str, generation: int) -> None:
+        """A simulated migration copies its disks at the switchover."""
+
     async def transfer(self, name: str) -> Transfer | None:
         def read() -> Transfer | None:
             domain = self._state.domains.get(name)

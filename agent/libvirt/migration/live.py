@@ -286,6 +286,17 @@ def close_cancelled(connection: libvirt.virConnect, name: str, generation: int) 
         time.sleep(_POLL_PERIOD_S)
 
 
+def close_disk_connections(connection: libvirt.virConnect, name: str, generation: int) -> None:
+    """Fail the disk copies of a migration. An aborted one waits for its writes as long as TCP does.
+
+    libvirt calls their targets ``migration-vda-storage``; the guest's own disks have other names.
+    """
+    domain = _domain(connection, name, generation)
+    instances = ask_qemu(domain, "query-yank")
+    if targets := [one for one in instances if one.get("node-name", "").startswith("migration-")]:
+        ask_qemu(domain, "yank", instances=targets)
+
+
 def set_max_downtime(
     connection: libvirt.virConnect, name: str, generation: int, max_downtime_ms: int
 ) -> None:

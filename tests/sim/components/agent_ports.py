@@ -398,6 +398,9 @@ class ProcessHypervisor:
     async def close_cancelled_migration(self, name: str, generation: int) -> None:
         await self._calls.act(lambda driver: driver.close_cancelled_migration(name, generation))
 
+    async def close_migration_disks(self, name: str, generation: int) -> None:
+        await self._calls.act(lambda driver: driver.close_migration_disks(name, generation))
+
     async def transfer(self, name: str) -> Transfer | None:
         return await self._calls.quick(lambda driver: driver.transfer(name))
 

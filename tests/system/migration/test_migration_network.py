@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import contextlib
 import json
+import re
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +19,7 @@ from tests.lab.commands import run
 from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
 from tests.lab.layout import VETH_PREFIX, LabError, tunnel_address
 from tests.lab.link import wait_until
+from tests.lab.nodes import LightNode
 from tests.lab.runtime import Release
 from tests.lab.scenarios.backup_cell import succeeded
 from tests.lab.scenarios.copy_cell import CopiedVm, CopyCell
@@ -70,7 +73,22 @@ def only_on(net: MigrationNetwork, what: str) -> Iterator[None]:
     assert (dedicated > DATA_MIB, ordinary < ORDINARY_MAX_MIB) == (True, True), what
 
 
-@pytest.mark.parametrize("moment", ["before", "during"])
+# First, since the others share a lab.
+def test_migration_network_may_be_ipv6_beside_ipv4() -> None:
+    with Lab(LabPlan(nodes=2, guest_agent=True)) as lab, contextlib.closing(CopyCell(lab)) as cell:
+        net, vm = MigrationNetwork(lab, ipv6=True), running_vm(cell)
+        with only_on(net, "live migration"):
+            succeeded(cell.end_of(vm.migrate()))
+        with only_on(net, "clone"):
+            succeeded(cell.end_of(vm.clone()))
+
+
+def is_sending(node: LightNode, vm_id: str, part: str) -> bool:
+    job = run("virsh", "-c", node.libvirt_uri, "domjobinfo", vm_id)
+    return re.search(rf"{part} processed: +[\d.]+ MiB", job) is not None
+
+
+@pytest.mark.parametrize("moment", ["before", "File", "Memory"])
 def test_cut_network_fails_a_live_migration_with_the_reason(
     cell: CopyCell, net: MigrationNetwork, vm: CopiedVm, moment: str
 ) -> None:
@@ -80,14 +98,16 @@ def test_cut_network_fails_a_live_migration_with_the_reason(
         if moment == "before":
             stack.enter_context(net.cut(vm.away))
         run(
-            "tc", "qdisc", "add", *port, "tbf", "rate", "20mbit", "burst", "128k", "latency", "50ms"
+            "tc", "qdisc", "add", *port, "tbf", "rate", "40mbit", "burst", "128k", "latency", "50ms"
         )
         stack.callback(run, "tc", "qdisc", "del", *port)
         operation = vm.migrate()
-        if moment == "during":
-            wait_until(lambda: net.sent_mib()[1] > before[1] + 4, "the transfer", limit_s=90.0)
+        if moment != "before":
+            wait_until(lambda: is_sending(home, vm.id, moment), "the transfer", limit_s=120.0)
             stack.enter_context(net.cut(vm.away))
+        cut_s = time.monotonic()
         error = cell.end_of(operation).error
+        print(f"failed {time.monotonic() - cut_s:.0f} s after the cut")
     assert (error.code, vm.home) == (DOWN, home), error
     assert net.sent_mib()[0] - before[0] < ORDINARY_MAX_MIB
     assert guest(vm).run("cat /proc/sys/kernel/random/boot_id") == boot
@@ -114,6 +134,10 @@ def test_every_copy_uses_only_the_migration_network(
     with net.cut(vm.home):
         assert cell.end_of(clone.migrate()).error.code == DOWN
         assert cell.end_of(vm.clone("other")).error.code == DOWN
+    sent_mib, moving = net.sent_mib()[1], clone.migrate(mib_per_s=1)
+    wait_until(lambda: net.sent_mib()[1] > sent_mib + 1, "the copy")
+    with net.cut(vm.home):
+        assert cell.end_of(moving).error.code == DOWN
     cell.switch_unit(vm.home, on=False)
     with only_on(net, "offline migration through libvirt"):
         succeeded(cell.end_of(clone.migrate()))
@@ -126,7 +150,7 @@ def test_selftest_finds_a_switch_port_with_a_smaller_mtu(
     def migration_check() -> dict[str, str]:
         with contextlib.suppress(LabError):
             cell.novacron("cluster", "selftest", "--node", "n1", "--pool", "shared")
-        report = json.loads(cell.novacron("cluster", "selftest", "--show", "last", "-o", "json"))
+        report = json.loads(cell.api.client.get(path_of("selftests")).body)["items"][0]
         return next(check for check in report["cases"][0]["checks"] if check["kind"] == "migrate")
 
     net.set_port(cell.lab.node("n2"), "mtu", "1500")
