@@ -31,6 +31,8 @@ log = logging.getLogger(__name__)
 POLL_PERIOD_S = 0.5
 # After this long without a byte, the migration network is checked. TCP would wait for minutes.
 PATH_PERIOD_S = 5.0
+# TCP also works between nodes with different MTUs, so a slow start is not blamed on that.
+STALLS_BEFORE_MTU = 4
 _TLS_REMEDY = (
     ". Migrate it while it is stopped or less busy, or set migrations.connections. If it has 8 GiB "
     "or more, upgrade the destination's agent, or see its log"
@@ -107,14 +109,17 @@ async def _watch_path(
     path: MigrationPath,
 ) -> None:
     """Have a transfer aborted that stands still because the migration network is down."""
-    before = 0
+    before = stalls = 0
     while True:
         await asyncio.sleep(PATH_PERIOD_S)
         with contextlib.suppress(NovacronError):
             transfer = await hypervisor.transfer(desired.domain_name)
             if transfer is not None and transfer.bytes_done != before:
-                before = transfer.bytes_done
-            elif await _note_path_fault(job, relays, path, PathTest.MTU):
+                before, stalls = transfer.bytes_done, 0
+                continue
+            stalls += 1
+            test = PathTest.MTU if stalls >= STALLS_BEFORE_MTU else PathTest.CONNECTION
+            if await _note_path_fault(job, relays, path, test):
                 try:  # First, since QEMU would wait for the dead connections during the abort.
                     await hypervisor.close_migration_disks(
                         desired.domain_name, order.source_generation
