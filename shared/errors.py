@@ -521,17 +521,6 @@ class PoolSilent(HypervisorUnavailable):
     code = "pool_silent"
 
 
-class MigrationNetworkDown(HypervisorError):
-    code = "migration_network_down"
-
-    @classmethod
-    def because(cls, fault: str) -> MigrationNetworkDown:
-        return cls(
-            f"the migration network between the two nodes is down: {fault}. Copies never fall "
-            "back to the ordinary network: repair it, and try again"
-        )
-
-
 class DomainNotFound(HypervisorError):
     code = "domain_not_found"
 

@@ -19,14 +19,13 @@ from agent.relay.port import Relays, RelayTarget, require_path
 from shared.errors import (
     HypervisorError,
     HypervisorUnavailable,
-    MigrationNetworkDown,
     NovacronError,
     StateConflict,
     Unavailable,
 )
 from shared.journals.migration import CopyFigures
 from shared.messages.file_orders import FetchFiles
-from shared.messages.queries import PathTest
+from shared.messages.queries import MigrationNetworkDown, PathTest
 from shared.parts.attachments import PoolFile
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 

@@ -20,9 +20,10 @@ from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
 from agent.migration_order import delete_copies, relay_name
 from agent.storage.image_cache import ImageCopies
-from shared.errors import HypervisorError, MigrationNetworkDown, NovacronError
+from shared.errors import HypervisorError, NovacronError
 from shared.messages.file_orders import FetchFiles, FileCopy
 from shared.messages.protocol import Desired, FilesOffer, MigrationOrder, MigrationProgress
+from shared.messages.queries import MigrationNetworkDown
 from shared.records.images import ImageOrder
 from shared.text.units import MIB
 

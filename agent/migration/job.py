@@ -17,10 +17,10 @@ from agent.hypervisor.port import Hypervisor, Transfer
 from agent.migration.convergence import AbortReason, Convergence, downtime_limit_ms
 from agent.relay.port import Relays, require_path
 from shared.derived.problems import problem, problem_of
-from shared.errors import HypervisorUnavailable, MigrationNetworkDown, NovacronError
+from shared.errors import HypervisorUnavailable, NovacronError
 from shared.journals.migration import EndState
 from shared.messages.protocol import Desired, MigrationOrder, MigrationProgress
-from shared.messages.queries import MigrationPath, PathTest
+from shared.messages.queries import MigrationNetworkDown, MigrationPath, PathTest
 from shared.model import Problem
 from shared.parts.spec_parts import USUAL_DOWNTIME_MS
 from shared.parts.virtualization import KVM

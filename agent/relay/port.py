@@ -16,8 +16,7 @@ from typing import Protocol
 
 from msgspec import Struct
 
-from shared.errors import MigrationNetworkDown
-from shared.messages.queries import MigrationPath, PathCheck, PathTest
+from shared.messages.queries import MigrationNetworkDown, MigrationPath, PathCheck, PathTest
 from shared.messages.vault import VaultPlace
 
 

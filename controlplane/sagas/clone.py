@@ -49,8 +49,9 @@ from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import UEFI_READ_WITHIN, tie_by_uefi
 from shared.derived.vm_properties import PLACED, condition, disks_change, written_files
-from shared.errors import FieldError, MigrationNetworkDown, NotFound, StateConflict, Unavailable
+from shared.errors import FieldError, NotFound, StateConflict, Unavailable
 from shared.messages.file_orders import EndFileFetch, FetchFiles, FileCopy, WithdrawFiles
+from shared.messages.queries import MigrationNetworkDown
 from shared.messages.vault import Stage
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
 from shared.parts.attachments import PoolFile

@@ -14,11 +14,12 @@ from controlplane.commands.upgrade import KnowsCluster
 from controlplane.scheduler.moves import copied_disks, runs_under
 from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
-from shared.errors import FieldError, MigrationNetworkDown, NovacronError
+from shared.errors import FieldError, NovacronError
 from shared.messages.file_orders import FileJobState, InspectFiles, StoppedFiles
 from shared.messages.queries import (
     DestinationCheck,
     DestinationQuestion,
+    MigrationNetworkDown,
     PathCheck,
     PathQuestion,
     PathTest,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from shared.errors import FieldError
+from shared.errors import FieldError, HypervisorError
 from shared.journals.migration import EndState
 from shared.journals.peers import Counterpart, Departed
 from shared.model import ObservedPower, Problem, Term, VmSpec
@@ -121,6 +121,19 @@ class PathCheck(Struct, frozen=True, kw_only=True):
 
     fault: str = ""
     unchecked: str = ""
+
+
+class MigrationNetworkDown(HypervisorError):
+    """The error of a copy whose ``PathCheck`` has a fault."""
+
+    code = "migration_network_down"
+
+    @classmethod
+    def because(cls, fault: str) -> MigrationNetworkDown:
+        return cls(
+            f"the migration network between the two nodes is down: {fault}. Copies never fall "
+            "back to the ordinary network: repair it, and try again"
+        )
 
 
 class RevertCheck(Struct, frozen=True, kw_only=True):

@@ -7,6 +7,7 @@ import json
 import re
 import time
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -175,14 +176,12 @@ def test_etcd_member_at_a_migration_address_keeps_its_node_from_being_fenced(
         cell.novacron(
             "node", "power", "set", "n2", "--device", device, "--password-file", str(password)
         )
-        # Only the migration network is left, so witnesses find the machine dead.
         network.set_own_cable("n2", up=False)
 
-        def is_held() -> bool:
-            hold = cell.api.client.get_as(NodeView, path_of("nodes", "n2")).not_switched_off
-            return hold is not None and "an etcd member is responding" in hold.why
-
-        wait_until(is_held, "fencing to be held back", limit_s=120.0)
+        view = partial(cell.api.client.get_as, NodeView, path_of("nodes", "n2"))
+        wait_until(lambda: view().state != "ready", "n2 to be unreachable", limit_s=120.0)
+        with pytest.raises(LabError, match="an etcd member is responding on its machine"):
+            cell.novacron("node", "fence", "n2", "--yes", "--timeout", "60")
         assert controllers["n2"].times_off == 0
         network.set_own_cable("n2", up=True)
 

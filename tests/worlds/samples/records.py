@@ -285,6 +285,11 @@ SAMPLES: tuple[Struct, ...] = (
     ),
     queries.DestinationCheck(blockers=(FieldError("", "name_taken", "it is here already"),)),
     queries.ClusterMarks(TERM, 3, b"marks"),
+    PATH := queries.MigrationPath(
+        local="fd40::1", remote="fd40::2", relay="[fd40::2]:8445", ordinary_relay="n2:8445"
+    ),
+    queries.PathQuestion(PATH, queries.PathTest.MTU),
+    queries.PathCheck(fault="there is no route", unchecked="no answer"),
     queries.RevertCheck(blockers=(FieldError("", "disk_missing", "a volume is missing"),)),
     protocol.MigrationProgress(
         operation="op-k3f9q2000000000000000000cc",

@@ -26,10 +26,10 @@ from controlplane.sagas.move_disk import MOVING_DISK
 from controlplane.sagas.preflight import check_path
 from shared.derived.problems import problem_of
 from shared.derived.vm_properties import files_of
-from shared.errors import MigrationNetworkDown, NovacronError
+from shared.errors import NovacronError
 from shared.firmware import selftest_guest
 from shared.journals.selftests import TEST_DISK, CheckKind, CheckState, SelftestCase
-from shared.messages.queries import PathTest, Query, QueryKind
+from shared.messages.queries import MigrationNetworkDown, PathTest, Query, QueryKind
 from shared.model import AttemptState, DiskSpec, Node, NodeState, Operation, Vm, VmSpec
 from shared.parts.spec_parts import DiskSource, HaSpec, MigrationSpec, PlacementSpec
 from shared.parts.taints import TAINTS_MAX, Toleration

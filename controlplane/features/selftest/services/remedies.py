@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from controlplane.features.selftest.sagas import steps as codes
-from shared.errors import MigrationNetworkDown
 from shared.journals.selftests import CheckKind, SelftestCase, SelftestCheck
+from shared.messages.queries import MigrationNetworkDown
 
 _LOGS = "read the logs on {node} (journalctl -u novacron-agent -u libvirtd)"
 _BUG = "report it as a bug, with the output of novacron cluster selftest --show last -o json"
