@@ -14,17 +14,18 @@ import pytest
 
 from controlplane.cli.core.client import path_of
 from sdk.views.node import NodeView
-from tests.lab import configs, etcd, network, power
+from tests.lab import configs, etcd, power
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
 from tests.lab.guests.obeying_guest import ObeyingGuest, obeying_vm
-from tests.lab.layout import VETH_PREFIX, LabError, tunnel_address
+from tests.lab.layout import VETH_PREFIX, LabError
 from tests.lab.link import wait_until
 from tests.lab.nodes import LightNode
 from tests.lab.runtime import Release
 from tests.lab.scenarios.backup_cell import succeeded
 from tests.lab.scenarios.copy_cell import CopiedVm, CopyCell
 from tests.lab.scenarios.migration_network import MTU, MigrationNetwork
+from tests.lab.state import agent_program
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -165,9 +166,6 @@ def test_etcd_member_at_a_migration_address_keeps_its_node_from_being_fenced(
     cell: CopyCell, net: MigrationNetwork, tmp_path: Path
 ) -> None:
     lab, node, password = cell.lab, cell.lab.node("n2"), tmp_path / "password"
-    # The first member is reached through the migration network, too.
-    first = lab.members[0].host
-    run(*net.inside(node), "ip", "route", "add", first, "via", tunnel_address(first))
     add_member(lab, etcd.Member(1, net.address(node)), net.inside(node))
     password.write_text(power.PASSWORD)
     assert "etcd would lose its quorum" in cell.novacron("cluster", "roll", "--all", "--dry-run")
@@ -176,14 +174,13 @@ def test_etcd_member_at_a_migration_address_keeps_its_node_from_being_fenced(
         cell.novacron(
             "node", "power", "set", "n2", "--device", device, "--password-file", str(password)
         )
-        network.set_own_cable("n2", up=False)
-
+        lab.link.stop(agent_program("n2"))
         view = partial(cell.api.client.get_as, NodeView, path_of("nodes", "n2"))
         wait_until(lambda: view().state != "ready", "n2 to be unreachable", limit_s=120.0)
         with pytest.raises(LabError, match="an etcd member is responding on its machine"):
             cell.novacron("node", "fence", "n2", "--yes", "--timeout", "60")
         assert controllers["n2"].times_off == 0
-        network.set_own_cable("n2", up=True)
+        node.start_agent(lab.link)
 
 
 def add_member(lab: Lab, new: etcd.Member, inside: tuple[str, ...]) -> None:
