@@ -116,6 +116,21 @@ def port_of(
     faults: list[FieldError],
 ) -> Port:
     """Return a new NIC's port beside a VM's ``others``; ``with_default_route`` completes it."""
+    port = _plain_port(library, tenant, vm_id, nic, mac, others, pointer, faults)
+    faults += virtual_ip_faults(library, tenant, port, nic.virtual_ips, others, pointer)
+    return replace(port, virtual_ips=nic.virtual_ips)
+
+
+def _plain_port(
+    library: Library,
+    tenant: str,
+    vm_id: str,
+    nic: NicSpec,
+    mac: str,
+    others: Sequence[Port],
+    pointer: str,
+    faults: list[FieldError],
+) -> Port:
     network = usable(library, Network, nic.network, tenant)
     if network is None and library.named(Network, nic.network) is not None:
         # The network is restricted to other tenants, so it must appear not to exist.
@@ -148,9 +163,7 @@ def port_of(
                 "a subnet: an administrator can create one (novacron network create)"
             )
             faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
-        port = Port(network=nic.network, mac=mac)
-        faults += virtual_ip_faults(library, tenant, port, nic.virtual_ips, others, pointer)
-        return port
+        return Port(network=nic.network, mac=mac)
     address = None
     if network.subnet is not None:
         in_use = {(p.network_key, bare_address(p.address)) for p in others if p.address is not None}
@@ -161,7 +174,7 @@ def port_of(
     elif nic.address is not None:
         message = f"network {network.name!r} does not assign addresses: its guests get them by DHCP"
         faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
-    port = Port(
+    return Port(
         network=network.name,
         mac=mac,
         bridge=network.bridge,
@@ -175,8 +188,6 @@ def port_of(
         dhcp6=network.dhcp6,
         ovn=_ovn_port(network, vm_id, mac),
     )
-    faults += virtual_ip_faults(library, tenant, port, nic.virtual_ips, others, pointer)
-    return replace(port, virtual_ips=nic.virtual_ips)
 
 
 def too_many_ovn_nics(library: Library, new: Sequence[Port], pointer: str) -> Iterator[FieldError]:

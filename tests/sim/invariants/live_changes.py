@@ -50,10 +50,10 @@ def virtual_ip_has_one_tenant(before: Replay, event: SimEvent) -> Iterator[str]:
     if isinstance(event, Committed):
         written = {record_id: record for _, record_id, record in event.records}
         for vm in (vm for vm in written.values() if isinstance(vm, Vm) and _virtual_ips(vm)):
-            for other in (before.vms | written).values():
-                if isinstance(other, Vm) and other.tenant != vm.tenant:
-                    for address in sorted(_virtual_ips(vm) & _virtual_ips(other)):
-                        yield f"{vm.id} and {other.id}, of another tenant, both have {address}"
+            vms = (other for other in (before.vms | written).values() if isinstance(other, Vm))
+            for other in (other for other in vms if other.tenant != vm.tenant):
+                for address in sorted(_virtual_ips(vm) & _virtual_ips(other)):
+                    yield f"{vm.id} and {other.id}, of another tenant, both have {address}"
     elif isinstance(event, HardwareSeen) and not _is_disowned(before, event):
         for seen in before.hardware.guests.values():
             if seen.vm_id != event.vm_id and not _is_disowned(before, seen):

@@ -121,6 +121,7 @@ def check_live_changes(demo: Demo) -> None:
     assert [nic["network"] for nic in vms["monitoring"]["nics"]] == ["office", "dmz"]
     assert vms["shop-cache"]["memory_mib"] == 10 * 1024
     assert vms["dns-1"]["ha"]["start_delay_s"] == 60
+    assert vms["dns-2"]["nics"][0]["virtual_ips"] == ["10.0.10.53"]
     assert (vms["notebook-1"]["cpu_limit"], vms["files"]["nics"][0]["mbit_per_s"]) == (1.5, 500)
     assert get(demo, "tenants/analytics")["share_memory"]
     ksm = get(demo, "nodes/n1/ksm")
