@@ -58,7 +58,7 @@ COMMANDS_BEFORE = {
     "networks": (f"{PUBLIC} --last 192.0.2.199",),
     "undelete": ("vm create web-1 --template web", "vm rm web-1 --yes"),
     "virtual-ips": (
-        "network create prod --bridge br0 --subnet 10.0.4.0/24",
+        "network create prod --bridge br0 --vlan 4 --subnet 10.0.4.0/24",
         "vm create lb-1 --template web --nic prod",
     ),
 }
