@@ -160,3 +160,16 @@
         name: novacron.cluster.agent
         tasks_from: tunnels
       when: not ansible_check_mode
+
+- name: Compare the nodes' interfaces with their declarations
+  hosts: novacron_agents
+  gather_facts: false
+  tags: [network]
+  tasks:
+    - name: Report differences
+      ansible.builtin.include_role:
+        name: novacron.cluster.network
+        tasks_from: report
+        apply:
+          tags: [network]
+      when: agent_interfaces | default({}, true) | length > 0 or agent_interface_overrides | default({}, true) | length > 0

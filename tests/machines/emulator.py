@@ -79,8 +79,8 @@ class Machine(Struct, frozen=True):
             *("-device", "intel-iommu,intremap=on,caching-mode=on", "-device", "virtio-rng-pci"),
             *("-kernel", kernel, "-initrd", debian / "initrd.img", "-append", _KERNEL_OPTIONS),
             *("-drive", f"file={self.disk},if=virtio,cache=unsafe,discard=unmap"),
-            *self._plug("own", BRIDGE, self.address),
-            *(self._plug("lan", GUEST_LAN, self.uplink_address) if self in NODES else ()),
+            *self.plug("own", BRIDGE, self.address),
+            *(self.plug("lan", GUEST_LAN, self.uplink_address) if self in NODES else ()),
             *("-device", "pcie-root-port,id=slot1,chassis=1"),
             *("-drive", f"file={kernel},if=none,id=spare,format=raw,readonly=on"),
             *("-device", "virtio-blk-pci,bus=slot1,drive=spare,iommu_platform=on"),
@@ -97,7 +97,7 @@ class Machine(Struct, frozen=True):
             )
         )
 
-    def _plug(self, cable: str, bridge: str, address: str) -> tuple[str, ...]:
+    def plug(self, cable: str, bridge: str, address: str) -> tuple[str, ...]:
         """Create a tap on a bridge, and return QEMU's options for its NIC."""
         tap = f"{VETH_PREFIX}{self.name}{'' if cable == 'own' else f'-{cable}'}"
         run("ip", "tuntap", "add", tap, "mode", "tap")
@@ -106,6 +106,11 @@ class Machine(Struct, frozen=True):
             *("-netdev", f"tap,id={cable},ifname={tap},script=no,downscript=no"),
             *("-device", f"virtio-net-pci,netdev={cable},mac={network.mac_of(address)},romfile="),
         )
+
+    def reset(self) -> None:
+        """Press the reset button; see ``wait_for_boot``."""
+        self.disconnect()
+        self._tell_monitor(("system_reset", {}))
 
     def set_uplink_cable(self, *, up: bool) -> None:
         self._tell_monitor(("set_link", {"name": "lan", "up": up}))

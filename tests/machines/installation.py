@@ -79,7 +79,7 @@ _UPLINK_FILES = {
     "bridge.network": "[Match]\nName={bridge}\n[Network]\nAddress={address}/24\n",
 }
 
-_MOUNT = """\
+MOUNT = """\
 mkdir root work
 mount -t overlay overlay -o lowerdir={debian}/root,upperdir=upper,workdir=work root
 """
@@ -196,7 +196,7 @@ def _pack(machine: Machine, debian: Path, entry: Path, steps: str = "") -> None:
     artefacts.mkdir(parents=True, exist_ok=True)
     agent_guest.ensure_agent_guest(artefacts)
     pack = _PACK.format(name=machine.name, address=machine.address)
-    run_confined(_MOUNT.format(debian=debian) + steps + pack, entry)
+    run_confined(MOUNT.format(debian=debian) + steps + pack, entry)
 
 
 def _write(path: Path, text: str) -> None:

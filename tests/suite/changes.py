@@ -33,6 +33,7 @@ BY_PATH = {
     ".ci/*": ("*/test_suite_*",),
     "docs/*": ("*manual*", "*examples*", "*/test_proxies.py"),
     "ansible/*": ("*/test_site*", "*role*"),
+    "ansible/plugins/module_utils/interfaces/*": ("tests/unit/interfaces/*",),
     "packaging/*": ("*/test_package.py",),
     "systemd/*": ("*/test_site*", "tests/release/*"),
     "standalone/*": ("*/test_up*",),

@@ -99,6 +99,7 @@ def list_nodes(
     help="Also never fence them while they are unreachable, such as during repairs. "
     "Waits until their watchdogs are disarmed.",
 )
+@click.option("--allow-fencing", is_flag=True, help="End --hands-off, and keep the cordon.")
 @output_option
 @pass_invocation
 def cordon(
@@ -106,12 +107,15 @@ def cordon(
     nodes: tuple[str, ...],
     reason: str,
     hands_off: bool,
+    allow_fencing: bool,
     form: str | None,
 ) -> None:
     """Cordon nodes: place no new VMs on them. Existing VMs stay."""
     body: dict[str, object] = {"reason": reason}
     if hands_off:  # replicas of 0.4 do not know the field
         body["hands_off"] = True
+    if allow_fencing:
+        body["allow_fencing"] = True
     _mark(invocation, nodes, "cordon", body, form)
 
 

@@ -218,7 +218,8 @@ class SetNodeState(Struct, frozen=True, kw_only=True):
 class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
     """Cordons or uncordons a node. Returns its id.
 
-    ``hands_off`` also forbids fencing the node while it is unreachable. The command is idempotent.
+    ``hands_off`` also forbids fencing the node while it is unreachable, and ``allow_fencing`` ends
+    that without ending the cordon. The command is idempotent.
     Raises NotFound, StateConflict during a drain or a test of its power, UpgradeUnfinished.
     """
 
@@ -227,9 +228,17 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
     reason: str
     by: Author
     hands_off: bool = False
+    allow_fencing: bool = False
 
     def decide(self, transaction: Transaction) -> str:
         node = transaction.node(self.node_id)
+        if self.allow_fencing:
+            require_level(transaction, REVIEW_LEVEL, "a cordon with --allow-fencing")
+            if node.maintenance is not None:
+                raise StateConflict(
+                    f"a maintenance run is updating node {node.name!r}, and decides on its "
+                    "fencing: wait for it to finish"
+                )
         if node.maintenance is not None and node.maintenance.cordon_reason is not None:
             if not self.cordoned:
                 uncordon_marked(transaction, node, self.by)
@@ -239,7 +248,10 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
         adds_hands_off = self.cordoned and self.hands_off and not node.hands_off
         if adds_hands_off:
             require_level(transaction, HARDWARE_LEVEL, "a cordon with --hands-off")
-        is_so = node.cordoned is self.cordoned and not adds_hands_off
+        hands_off = (self.hands_off or node.hands_off) and not self.allow_fencing
+        is_so = node.cordoned is self.cordoned and (
+            not self.cordoned or hands_off is node.hands_off
+        )
         if is_so and (not self.cordoned or self.reason in ("", node.cordon_reason)):
             return node.id
         for operation in transaction.operations_on(node.id):
@@ -273,7 +285,7 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
             self.by,
             cordoned=self.cordoned,
             reason=self.reason or (node.cordon_reason if self.cordoned else ""),
-            hands_off=self.hands_off or node.hands_off,
+            hands_off=hands_off,
         )
         return node.id
 

@@ -36,6 +36,7 @@ from controlplane.services.scope import find_node, needs, strangers
 from controlplane.services.selection import carries
 from controlplane.state.cluster_state import ClusterState, Versioned
 from shared.derived.watchdogs import is_disarmed, partner_names, watchdog_standing
+from shared.errors import FieldError, ValidationFailed
 from shared.model import Node
 from shared.parts import node_power
 from shared.parts.node_power import NodePower
@@ -119,12 +120,16 @@ async def set_cordon(
     Raises Forbidden, NotFound, StateConflict if nothing would change, and what committing raises.
     """
     node_id = find_node(context, reference).record.id
+    if order.allow_fencing and order.hands_off:
+        message = "it is the opposite of hands_off: use only one"
+        raise ValidationFailed((FieldError("/allow_fencing", "not_allowed", message),))
     await context.execute(
         SetCordon(
             node_id=node_id,
             cordoned=cordoned,
             reason=order.reason,
             hands_off=order.hands_off,
+            allow_fencing=order.allow_fencing,
             by=principal.author,
         )
     )

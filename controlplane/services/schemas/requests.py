@@ -249,10 +249,11 @@ class AdoptOrder(Struct, frozen=True, kw_only=True):
 
 
 class CordonOrder(Struct, frozen=True, kw_only=True):
-    """``hands_off``: also prevents fencing while the node is unreachable."""
+    """``hands_off``: prevents fencing while the node is unreachable; ``allow_fencing`` ends it."""
 
     reason: OneLine = ""
     hands_off: bool = False
+    allow_fencing: bool = False
 
 
 class NewPowerDevice(Struct, frozen=True, kw_only=True):

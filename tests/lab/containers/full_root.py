@@ -2,7 +2,7 @@
 
 It is what an operator's fresh machine is after its packages were installed, with nothing of
 NovaCron in it. Nodes mount it read-only below an overlay of their own. Its only mirror is a
-directory with the packages of OVN.
+directory with the packages of OVN, and ifupdown2.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ PACKAGES = (
 # Debian 13 has these apart: disk leases need them.
 LOCK_PACKAGES = ("libvirt-daemon-lock", "libvirt-daemon-plugin-lockd")
 # Not installed: these packages start their units, and the roles must be prepared for that.
-MIRRORED = ("openvswitch-switch", "ovn-host", "ovn-central")
+MIRRORED = ("openvswitch-switch", "ovn-host", "ovn-central", "ifupdown2")
 MIRROR_HOOK = f"""\
 set -e
 mkdir -p "$1/srv/mirror/partial"

@@ -145,6 +145,11 @@ class Site:
         self._groups["novacron_controlplane"]["hosts"][node.name] = {}
         self.name_version(VERSION)
 
+    def add_etcd_member(self, machine: FullNode) -> None:
+        """Have the inventory give a machine a member of etcd, without a replica."""
+        self._groups["novacron_etcd"]["hosts"][machine.name] = {"novacron_address": machine.address}
+        self.name_version(VERSION)
+
     def add_arbiter(self, machine: FullNode) -> None:
         """Add the group `novacron_arbiters` to the inventory, with one machine that runs etcd."""
         place = {"novacron_address": machine.address}
@@ -176,6 +181,21 @@ class Site:
         process = self._started(playbook, ())
         with contextlib.suppress(subprocess.TimeoutExpired):
             process.wait(seconds)
+        return self._killed(process)
+
+    def play_until(self, task: str, playbook: str) -> Outcome:
+        """Run a playbook, and kill it as it begins a task. Raises LabError if it never does."""
+        process, lines = self._started(playbook, ()), []
+        assert process.stdout is not None
+        for line in process.stdout:
+            lines.append(line)
+            if line.startswith("TASK") and task in line:
+                return self._killed(process, "".join(lines))
+        raise LabError(
+            f"the playbook has ended early: {self._killed(process, ''.join(lines)).text}"
+        )
+
+    def _killed(self, process: subprocess.Popen[str], before: str = "") -> Outcome:
         with contextlib.suppress(psutil.NoSuchProcess):  # it was quicker
             playing = psutil.Process(process.pid)
             # Its workers lead groups of their own.
@@ -183,7 +203,7 @@ class Site:
                 with contextlib.suppress(psutil.NoSuchProcess):
                     each.kill()
         text, _ = process.communicate()
-        return self._outcome(process.returncode, text)
+        return self._outcome(process.returncode, before + text)
 
     def novacron(self, words: str) -> str:
         """Run the command on the first machine, as an operator would; raises LabError."""

@@ -58,6 +58,19 @@ def test_cordoning_can_be_repeated() -> None:
     assert isinstance(world.refused(unknown), NotFound)
 
 
+def test_fencing_is_allowed_again_only_on_request_and_the_cordon_stays() -> None:
+    world = CoreWorld()
+    cordon = SetCordon(node_id=world.node_id, cordoned=True, reason="", by=USER)
+    world.apply(replace(cordon, reason="disk", hands_off=True))
+    world.apply(cordon)
+    assert world.node().hands_off
+
+    world.apply(replace(cordon, allow_fencing=True))
+
+    node = world.node()
+    assert (node.hands_off, node.cordoned, node.cordon_reason) == (False, True, "disk")
+
+
 def test_a_node_keeps_its_taints_when_it_joins_again_and_has_a_limit() -> None:
     world = CoreWorld()
     for number in range(TAINTS_MAX):
