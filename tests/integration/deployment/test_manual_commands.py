@@ -42,6 +42,10 @@ RUN_ELSEWHERE = {
     "install": ("apt update", "system/deployment/test_package.py"),
     # The first line that is a command by itself, within the script of `cluster roll --run`.
     "maintenance": ("export DEBIAN_FRONTEND=", "system/deployment/test_site_updates.py"),
+    "node-networks": (
+        "ansible-playbook -i mine novacron.cluster.network --check --diff",
+        "system/deployment/test_site_network.py",
+    ),
     "tutorial": ("apt update", "system/deployment/test_tutorial.py"),
 }
 PUBLIC = "network create public --uplink wan --subnet 192.0.2.0/24 --first 192.0.2.100"
