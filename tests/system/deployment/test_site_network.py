@@ -46,6 +46,8 @@ def site(lab: FullLab, tmp_path_factory: pytest.TempPathFactory) -> Site:
     made.set_for(n1, agent_interface_overrides={"br0": {"options": ["pre-up false"]}})
     failed = made.play("network")
     assert "n1: the change was rolled back, because `ifup" in failed.text
+    assert "cmd 'false' failed" in failed.text
+    assert "The rollback had errors" not in failed.text
     assert n1.address in n1.run("ip -brief address show eth0")
     assert n2.run(f"cat {FILE}") == OLD_STANZAS
 

@@ -33,6 +33,8 @@ ENCODING: dict[str, Any] = {"encoding": "utf-8", "errors": "surrogateescape"}
 # `ifup` takes seconds. If a hook of it hangs, the rollback must still restore the addresses.
 COMMAND_LIMIT_S = 120
 ROLLBACK_LIMIT_S = 300
+# `ifup` only warns if a stanza's `pre-up`, `up` or `post-up` command fails.
+_FAILED_HOOK = "up cmd '"
 
 
 class Side(TypedDict):
@@ -192,7 +194,12 @@ def _switch(change: Change, side: Side, saved: dict[str, Saved] | None = None) -
             # ifupdown2 disables IPv6 on a bridge's port.
             if saved[name]["has_ipv6"]:
                 errors += _try("sysctl", "--write", f"net/ipv6/conf/{name}/disable_ipv6=0")
-    return errors + (_try("ifup", "--skip-upperifaces", *side["up"]) if side["up"] else [])
+    # For its lock. Only a boot creates the directory.
+    Path("/run/network").mkdir(exist_ok=True)
+    if side["up"]:
+        warning = _FAILED_HOOK if saved is None else ""
+        errors += _try("ifup", "--skip-upperifaces", *side["up"], fatal_warning=warning)
+    return errors
 
 
 def _restore_addresses(name: str, saved: Saved) -> list[str]:
@@ -256,15 +263,15 @@ def _sync(directory: Path) -> None:
         os.close(descriptor)
 
 
-def _try(*command: str) -> list[str]:
+def _try(*command: str, fatal_warning: str = "") -> list[str]:
     try:
-        run(*command)
+        run(*command, fatal_warning=fatal_warning)
     except OSError as error:
         return [str(error)]
     return []
 
 
-def run(*command: str) -> str:
+def run(*command: str, fatal_warning: str = "") -> str:
     """Return a command's output. Raises OSError with its message."""
     environment = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "LC_ALL": "C.UTF-8"}
     try:
@@ -278,8 +285,8 @@ def run(*command: str) -> str:
         )
     except subprocess.TimeoutExpired as error:
         raise OSError(str(error)) from error
-    if done.returncode != 0:
-        message = " ".join(done.stderr.decode(errors="replace").split())
+    message = " ".join(done.stderr.decode(errors="replace").split())
+    if done.returncode != 0 or (fatal_warning and fatal_warning in message):
         raise OSError(f"`{' '.join(command)}` failed: {message}")
     return done.stdout.decode(errors="replace")
 
