@@ -34,7 +34,7 @@ pytestmark = pytest.mark.machines
 
 NODE = Machine("bare", f"{SUBNET}.14")
 SECOND_NIC, TAGGED = f"{SUBNET}.114", "10.87.40.14"
-FILE = "/etc/network/interfaces"
+FILE, RECORDS = "/etc/network/interfaces", "/var/lib/novacron/network"
 # udev renames the NICs, which the network must wait for.
 INSTALL = f"""\
 inside apt-get install --yes ifupdown
@@ -130,16 +130,20 @@ def test_interfaces_change_under_a_guest_and_roll_back(site: Site, slot: Slot) -
     assert sorted(numbers) == list(range(first, max(numbers) + 1))
     NODE.run("virsh destroy pings")
 
+    # It disables the unit that it shares with ifupdown2.
+    NODE.run("dpkg --purge ifupdown")
+
     confirmed, text = state(), NODE.run(f"cat {FILE}")
     site.set_for(site.nodes[0], agent_interface_overrides={"br0": {"vlan_aware": True}})
     for is_reset in (False, True):
-        site.play_until("Open a new connection", "network")
+        site.play_until("Close the old connection", "network")
+        wait_for(lambda: '"is_applied": true' in NODE.run(f"cat {RECORDS}/pending.json"), "ifup")
         assert "br20" not in state()
         if is_reset:
             NODE.reset()
             NODE.wait_for_boot(slot.link)
-        wait_for(lambda: "pending" not in NODE.run("ls /var/lib/novacron/network"), "the rollback")
-        outcome = json.loads(NODE.run("cat /var/lib/novacron/network/outcome.json"))
+        wait_for(lambda: "pending" not in NODE.run(f"ls {RECORDS}"), "the rollback")
+        outcome = json.loads(NODE.run(f"cat {RECORDS}/outcome.json"))
         reason = "the node rebooted" if is_reset else "it was not confirmed in time"
         assert (outcome["reason"], outcome["errors"]) == (reason, [])
         assert (state(), NODE.run(f"cat {FILE}")) == (confirmed, text)

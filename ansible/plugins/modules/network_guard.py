@@ -16,7 +16,7 @@ author:
 options:
   step:
     description:
-      - C(look) returns the VLANs that networks use, and changes nothing.
+      - C(look) checks I(taken_vlans) against the cluster's networks, and changes nothing.
       - C(hold) checks the cluster, cordons the node with C(hands_off), and waits until its watchdog
         is disarmed.
       - C(release) waits until the node is connected, and gives it the cordon that it had before.
@@ -36,8 +36,17 @@ options:
     description: The node's C(agent_uplinks).
     type: dict
     default: {}
-  needs_cordon:
-    description: Whether the node must be cordoned already, as by the drain that moves its routers.
+  taken_vlans:
+    description: The plan's new VLANs, each with the bridge that loses its tag, and that tag.
+    type: list
+    elements: list
+    default: []
+  has_member:
+    description: Whether the machine has an etcd member.
+    type: bool
+    default: false
+  is_disruptive:
+    description: Whether the change needs a drain.
     type: bool
     default: false
   endpoint:
@@ -65,10 +74,10 @@ EXAMPLES = r"""
 """
 
 RETURN = r"""
-routed:
-  description: The VLANs that the cluster's networks use, by bridge.
+faults:
+  description: Why the declaration is refused.
   returned: from look
-  type: dict
+  type: list
 """
 
 import json
@@ -88,25 +97,24 @@ POLL_S = 1
 
 
 class Steps:
-    def __init__(self, params: dict[str, Any]) -> None:
-        self._params, self._name = params, params["node"]
+    def __init__(self, params: dict[str, Any], warn: Callable[[str], None]) -> None:
+        self._params, self._name, self._warn = params, params["node"], warn
         pki = Path(params["pki_dir"])
         token = (pki / "admin.token").read_text().strip()
         self._api = Api(params["endpoint"], str(pki / "ca.crt"), token)
+        self._all_tenants = Api(params["endpoint"], str(pki / "ca.crt"), token, "*")
         self._file = HOLDS / f"{self._name}.json"
 
     def look(self) -> dict[str, Any]:
-        routed = guard.used_vlans(self._api.items("networks"), self._params["uplinks"])
-        return {"changed": False, "routed": routed}
+        taken, uplinks = self._params["taken_vlans"], self._params["uplinks"]
+        faults = guard.vlan_faults(taken, self._api.items("networks"), uplinks)
+        return {"changed": False, "faults": list(faults)}
 
     def hold(self) -> dict[str, Any]:
         _wait_for(self._faults)
         if not self._name:
             return {"changed": False}
-        node = self._node()
-        if self._params["needs_cordon"] and not node["cordoned"]:
-            raise ApiError(f"its routers must move first (novacron node drain {self._name})")
-        if (hold := guard.hold_for(node)) is not None:
+        if (hold := guard.hold_for(self._node())) is not None:
             HOLDS.mkdir(parents=True, exist_ok=True)
             draft = self._file.with_suffix(".new")
             draft.write_text(json.dumps(hold))
@@ -122,14 +130,22 @@ class Steps:
         _wait_for(lambda: [] if self._node()["state"] == "ready" else ["it has not reconnected"])
         if action := guard.release_for(self._node(), json.loads(self._file.read_text())):
             self._act(*action)
+        elif self._node()["hands_off"]:
+            self._warn(
+                f"somebody has cordoned {self._name} meanwhile, so HA still does not cover it: "
+                f"novacron node cordon {self._name} --allow-fencing"
+            )
         self._file.unlink()
         return {"changed": action is not None}
 
     def _faults(self) -> list[str]:
         cluster = self._api.request("GET", "/cluster")
-        faults = list(guard.quorum_faults(cluster, self._params["addresses"]))
+        addresses, has_member = self._params["addresses"], self._params["has_member"]
+        faults = list(guard.quorum_faults(cluster, addresses, has_member))
         if self._name:
             faults += guard.node_faults(cluster, self._node(), self._api.items("nodes"))
+        if self._name and self._params["is_disruptive"]:
+            faults += guard.router_faults(self._node(), self._all_tenants.items("routers"))
         return faults
 
     def _armed(self) -> list[str]:
@@ -159,7 +175,9 @@ def main() -> None:
             "node": {"type": "str", "required": True},
             "addresses": {"type": "list", "elements": "str", "default": []},
             "uplinks": {"type": "dict", "default": {}},
-            "needs_cordon": {"type": "bool", "default": False},
+            "taken_vlans": {"type": "list", "elements": "list", "default": []},
+            "has_member": {"type": "bool", "default": False},
+            "is_disruptive": {"type": "bool", "default": False},
             "endpoint": {"type": "list", "elements": "str", "required": True},
             "pki_dir": {"type": "path", "required": True},
         },
@@ -167,7 +185,7 @@ def main() -> None:
     )
     step = "look" if module.check_mode else module.params["step"]
     try:
-        module.exit_json(**getattr(Steps(module.params), step)())
+        module.exit_json(**getattr(Steps(module.params, module.warn), step)())
     except (ApiError, OSError) as error:
         module.fail_json(msg=str(error))
 

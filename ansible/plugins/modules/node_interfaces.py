@@ -16,11 +16,12 @@ options:
   step:
     description:
       - C(plan) changes nothing.
-      - C(apply) makes the change, which is rolled back after I(rollback_s).
+      - C(apply) starts the change, which is rolled back after I(rollback_s).
+      - C(settle) returns once the interfaces have been changed.
       - C(confirm) checks the change, and keeps it or rolls it back. Run it on a new connection.
       - C(wait) returns once no change is pending.
     type: str
-    choices: [plan, apply, confirm, wait]
+    choices: [plan, apply, settle, confirm, wait]
     default: plan
   interfaces:
     description: The declaration, as in C(agent_interfaces).
@@ -28,10 +29,6 @@ options:
     default: {}
   kept:
     description: The names or addresses that the node must keep, by the name of their variable.
-    type: dict
-    default: {}
-  routed:
-    description: The VLANs that the cluster's networks use, by bridge.
     type: dict
     default: {}
   id:
@@ -81,7 +78,7 @@ node:
   type: str
 outcome:
   description: Whether the change was confirmed or why not, and the errors of its rollback.
-  returned: from wait; null if the change has not begun
+  returned: from wait, for the last change or I(id); null if it has not begun
   type: dict
 """
 
@@ -116,7 +113,7 @@ class Steps:
             "faults": plan.faults,
             "changes": plan.changes,
             "disturbed": plan.disturbed,
-            "disturbs_uplink": plan.disturbs_uplink,
+            "taken_vlans": plan.taken_vlans,
             "obstacles": plan.obstacles,
             "node": (probes.agent_settings() or {}).get("node_name", ""),
             "has_member": probes.has_etcd_member(),
@@ -142,11 +139,14 @@ class Steps:
             if refusals := plan.faults + plan.obstacles:
                 raise OSError("; ".join(refusals))
             change.begin(plan.change(), self._id, self._params["rollback_s"])
+        return {"changed": True}
+
+    def settle(self) -> dict[str, Any]:
         while (pending := change.pending()) and not (pending["is_applied"] or pending["reason"]):
             if time.monotonic() > pending["deadline_s"]:
                 break
             time.sleep(POLL_S)
-        return {"changed": True}
+        return {"changed": False}
 
     def confirm(self) -> dict[str, Any]:
         pending = change.pending()
@@ -169,7 +169,10 @@ class Steps:
                 raise OSError(f"a change is still pending: run `python3 {change.PROGRAM} rollback`")
             time.sleep(POLL_S)
         last = change.outcome()
-        return {"changed": False, "outcome": last if last and last["id"] == self._id else None}
+        return {
+            "changed": False,
+            "outcome": last if last and self._id in ("", last["id"]) else None,
+        }
 
     def _check(self, pending: change.Pending) -> None:
         """Raise OSError unless the change works. A switch may take a while to open its port."""
@@ -191,7 +194,6 @@ class Steps:
             guests=probes.running_guests(),
             managers=list(probes.managers()),
             kept={name: _resolved(name, host) for name, host in kept.items() if host},
-            routed=self._params["routed"],
         )
 
 
@@ -236,12 +238,11 @@ def main() -> None:
         argument_spec={
             "step": {
                 "type": "str",
-                "choices": ["plan", "apply", "confirm", "wait"],
+                "choices": ["plan", "apply", "settle", "confirm", "wait"],
                 "default": "plan",
             },
             "interfaces": {"type": "dict", "default": {}},
             "kept": {"type": "dict", "default": {}},
-            "routed": {"type": "dict", "default": {}},
             "id": {"type": "str", "default": ""},
             "rollback_s": {"type": "int", "default": 90},
         },

@@ -144,10 +144,12 @@ def uncordon_again(transaction: Transaction, operation: Operation) -> Operation:
     """Uncordon the node after a cancelled drain that had cordoned it.
 
     After a failed drain it stays cordoned: it is half empty, and its operator still wants it empty.
+    A cordon with ``hands_off`` is somebody else's.
     """
     node = transaction.find(Node, operation.target)
     cancelled = operation.state is OperationState.CANCELLING
-    if node is not None and node.cordoned and journal_of(operation).cordoned and cancelled:
+    is_ours = node is not None and journal_of(operation).cordoned and not node.hands_off
+    if node is not None and node.cordoned and is_ours and cancelled:
         put_cordon(transaction, node, Author(operation.by), cordoned=False, reason="")
     return operation
 

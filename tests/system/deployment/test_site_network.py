@@ -110,7 +110,7 @@ def test_a_node_that_cuts_itself_off_returns_and_a_killed_run_is_completed(site:
     assert (n2.run(f"cat {FILE}"), cordon_of(site)) == (before, (False, "", False))
 
     site.set_for(n2, agent_interface_overrides={"br0": {"mtu": 1400}})
-    site.play_until("Open a new connection", "network")
+    site.play_until("Close the old connection", "network")
     n2.run(PENDING)
     assert cordon_of(site) == (True, "its network is being changed", True)
     site.play("network").checked()

@@ -127,6 +127,7 @@ OTHER_MODE = {"bond0": {**BASE["bond0"], "mode": "active-backup"}}
         (OTHER_MODE, BR9, "bond0 bond0.9 br0 br9", "guests are running"),
         ({"br0": {**BR0, "options": ["bridge-ageing 9"]}}, [], "br0", "guests are running"),
         ({"br9": None}, BR9, "br9", ""),
+        ({"bond1": {"bond": "eno3"}}, [replace(NICS[2], has_vfs=True)], "bond1", "guests are"),
         ({"br9": None}, [*BR9, replace(TAP, name="any", master="br9")], "br9", "any is connected"),
         ({"br9": None}, [*BR9, Link("mv0", "tap", parent="br9")], "br9", "mv0 is connected"),
         ({"br9": None}, [*BR9, Link("ncup1", master="br9", is_veth=True)], "br9", "guests are"),
@@ -147,7 +148,9 @@ def test_taps_are_recorded_and_undeclared_uppers_come_back():
     assert (plan.obstacles, plan.files[EXTRA]) == ([], BR9_STANZA)
     for side in ("forward", "back"):
         order = plan.change()[side]["up"]
-        assert order.index("bond0") < order.index("bond0.9") < order.index("br9")
+        assert order.index("bond0") < order.index("br9")
+        assert "bond0.9" not in order
+    assert Plan({**BASE, **BR20}, bonded()).taken_vlans == [("bond0.20", "br0", 20)]
 
 
 @pytest.mark.parametrize(
@@ -204,7 +207,11 @@ def test_invalid_declarations_are_refused(declared, fault):
             bonded(Link("br0", "bridge", mtu=1400), Link("x", "vlan", parent="br0")),
             "x has no stanza",
         ),
-        (bonded(routed={"br0": [20]}), "away from the networks on br0: use br0.20"),
+        (fresh(text="iface bond0\n slaves eno1 eno2\n"), "give the bond `bond-slaves`"),
+        (fresh(text="iface br0\n bridge_pvid 10\n"), "`bridge-pvid 10`, which would be lost"),
+        (fresh(text="iface eno3\nauto eno3\n"), "write `auto NAME` before the stanza"),
+        (fresh(text="allow-auto eno3\n"), "write `auto NAME` before the stanza"),
+        (fresh(kept={"novacron_address": ["127.0.1.1"]}), "none of its static addresses"),
     ],
 )
 def test_unsuitable_nodes_are_refused(node, fault):

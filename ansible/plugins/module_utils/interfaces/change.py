@@ -15,6 +15,7 @@ from __future__ import annotations
 import fcntl
 import json
 import os
+import re
 import signal
 import subprocess
 import sys
@@ -34,7 +35,10 @@ ENCODING: dict[str, Any] = {"encoding": "utf-8", "errors": "surrogateescape"}
 COMMAND_LIMIT_S = 120
 ROLLBACK_LIMIT_S = 300
 # `ifup` only warns if a stanza's `pre-up`, `up` or `post-up` command fails.
-_FAILED_HOOK = "up cmd '"
+_FAILED_HOOK = "up cmd '(?!/etc/network/if-)"
+_IFUP = ("ifup", "--skip-upperifaces")
+# Lets the playbook get its answer before the network is interrupted.
+_HEAD_START_S = 2
 
 
 class Side(TypedDict):
@@ -135,6 +139,7 @@ def outcome() -> Outcome | None:
 
 
 def apply() -> None:
+    time.sleep(_HEAD_START_S)
     with locked():
         if (change := pending()) is None:
             return
@@ -196,9 +201,11 @@ def _switch(change: Change, side: Side, saved: dict[str, Saved] | None = None) -
                 errors += _try("sysctl", "--write", f"net/ipv6/conf/{name}/disable_ipv6=0")
     # For its lock. Only a boot creates the directory.
     Path("/run/network").mkdir(exist_ok=True)
-    if side["up"]:
-        warning = _FAILED_HOOK if saved is None else ""
-        errors += _try("ifup", "--skip-upperifaces", *side["up"], fatal_warning=warning)
+    if saved is None and side["up"]:
+        return errors + _try(*_IFUP, *side["up"], fatal_warning=_FAILED_HOOK)
+    # One that fails must not keep the others down.
+    if side["up"] and _try(*_IFUP, *side["up"]):
+        errors += [error for name in side["up"] for error in _try(*_IFUP, name)]
     return errors
 
 
@@ -286,7 +293,7 @@ def run(*command: str, fatal_warning: str = "") -> str:
     except subprocess.TimeoutExpired as error:
         raise OSError(str(error)) from error
     message = " ".join(done.stderr.decode(errors="replace").split())
-    if done.returncode != 0 or (fatal_warning and fatal_warning in message):
+    if done.returncode != 0 or (fatal_warning and re.search(fatal_warning, message)):
         raise OSError(f"`{' '.join(command)}` failed: {message}")
     return done.stdout.decode(errors="replace")
 

@@ -30,10 +30,12 @@ def node_faults(cluster: View, node: View, nodes: Sequence[View]) -> Iterator[st
             )
 
 
-def quorum_faults(cluster: View, addresses: Collection[str]) -> Iterator[str]:
+def quorum_faults(cluster: View, addresses: Collection[str], has_member: bool) -> Iterator[str]:
     """Guard the member at one of a machine's ``addresses``. A sole member has no alternative."""
     members = cluster["members"]
     others = [member for member in members if _host(member["endpoint"]) not in addresses]
+    if not members or (has_member and others == members):
+        yield "its etcd member, if any, cannot be identified: see novacron cluster members"
     serving = sum(member["reachable"] and not member["problem"] for member in others)
     if len(others) < len(members) > 1 and serving <= len(members) // 2:
         yield (
@@ -42,22 +44,40 @@ def quorum_faults(cluster: View, addresses: Collection[str]) -> Iterator[str]:
         )
 
 
-def used_vlans(networks: Sequence[View], uplinks: Mapping[str, str]) -> dict[str, list[int]]:
-    """Return the VLANs of the cluster's networks, by bridge."""
-    found: dict[str, list[int]] = {}
-    for network in networks:
-        bridge = uplinks.get(network.get("uplink") or "") or network.get("bridge")
-        if bridge and network.get("vlan"):
-            found.setdefault(bridge, []).append(network["vlan"])
-    return found
+def router_faults(node: View, routers: Sequence[View]) -> Iterator[str]:
+    """A cordon alone moves no router. After a drain, only those without an alternative stay."""
+    own = (node["id"], node["name"])
+    active = [router for router in routers if router["gateways"] and router["gateways"][0] in own]
+    if active and (not node["cordoned"] or any(router["gateways"][1:] for router in active)):
+        yield f"it is the active gateway of routers: drain it (novacron node drain {node['name']})"
+
+
+def vlan_faults(
+    taken: Sequence[Sequence[Any]], networks: Sequence[View], uplinks: Mapping[str, str]
+) -> Iterator[str]:
+    """Yield the new VLANs whose tag a network expects on the bridge that would lose it."""
+    for name, bridge, tag in taken:
+        for network in networks:
+            is_there = bridge in (network.get("bridge"), uplinks.get(network.get("uplink") or ""))
+            spans = [span.split("-") for span in (network.get("trunk") or "").split(",") if span]
+            is_trunked = any(int(span[0]) <= tag <= int(span[-1]) for span in spans)
+            if is_there and (is_trunked or network.get("vlan") == tag):
+                yield (
+                    f"{name} would take VLAN {tag} away from the network {network['name']}: use "
+                    f"{bridge}.{tag}"
+                )
 
 
 def hold_for(node: View) -> dict[str, Any] | None:
     """Return what to remember of a node before its cordon; None if it needs none."""
     if node["hands_off"]:
         return None
-    reason = node["cordon_reason"] if node["cordoned"] else REASON
-    return {"node": node["id"], "was_cordoned": node["cordoned"], "reason": reason}
+    return {
+        "node": node["id"],
+        "was_cordoned": node["cordoned"],
+        "had_vms": node["allocated"]["vms"] > 0,
+        "reason": node["cordon_reason"] if node["cordoned"] else REASON,
+    }
 
 
 def release_for(node: View, hold: View) -> tuple[str, dict[str, Any]] | None:
@@ -65,7 +85,10 @@ def release_for(node: View, hold: View) -> tuple[str, dict[str, Any]] | None:
     is_ours = (node["id"], node["cordon_reason"]) == (hold["node"], hold["reason"])
     if not (is_ours and node["hands_off"]) or node.get("maintenance"):
         return None
-    return ("cordon", {"allow_fencing": True}) if hold["was_cordoned"] else ("uncordon", {})
+    # A drain keeps the reason of the cordon that it finds.
+    is_drained = hold["had_vms"] and not node["allocated"]["vms"]
+    stays = hold["was_cordoned"] or is_drained
+    return ("cordon", {"allow_fencing": True}) if stays else ("uncordon", {})
 
 
 def _host(endpoint: str) -> str:

@@ -40,6 +40,7 @@ class Link:
     is_filtered: bool = False
     is_veth: bool = False
     has_ipv6: bool = False
+    has_vfs: bool = False
 
 
 def read_links() -> dict[str, Link]:
@@ -92,6 +93,7 @@ def _link(found: dict[str, Any], routes: list[dict[str, Any]], vlans: frozenset[
         is_filtered=(_FILTER_BINDINGS / f"{name}.xml").exists(),
         is_veth=kind == "veth",
         has_ipv6=any(entry["family"] == "inet6" for entry in found["addr_info"]),
+        has_vfs=Path("/sys/class/net", name, "device/virtfn0").exists(),
     )
 
 

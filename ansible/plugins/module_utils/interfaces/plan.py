@@ -19,7 +19,12 @@ from .kernel import BOND, BRIDGE, NIC, TAP, VLAN, Link
 
 # The port through which OVN's routers reach a bridge.
 UPLINK_PORT = "ncup"
-_COMMAND = re.compile(r"((pre|post)-)?(up|down) .*")
+# The lines of an old stanza that the declaration replaces, or that make no difference.
+_REPLACED = re.compile(
+    r"(address|netmask|broadcast|network|gateway|mtu|dns-\S+|vlan-(raw-device|id)|bond-(slaves|mode)"
+    r"|bridge-(ports\S*|vlan-aware|fd|maxwait|waitport)) .*"
+    r"|bridge-stp (off|no)|bridge-hw [^:]*|bridge-vids 2-4094|bond-miimon 100"
+)
 _METHODS = ("", "static", "manual", "loopback", "ppp", "tunnel")
 
 
@@ -27,7 +32,7 @@ _METHODS = ("", "static", "manual", "loopback", "ppp", "tunnel")
 class Machine:
     """A node as it is. ``guests`` are its running domains, and ``managers`` other programs that
     configure its network. It must keep the addresses in ``kept``, which are named by their
-    variables. ``routed`` are the VLANs that routers use, by bridge.
+    variables.
     """
 
     links: Mapping[str, Link]
@@ -35,13 +40,13 @@ class Machine:
     guests: Sequence[str] = ()
     managers: Sequence[str] = ()
     kept: Mapping[str, Sequence[str]] = field(default_factory=dict)
-    routed: Mapping[str, Sequence[int]] = field(default_factory=dict)
 
 
 class Plan:
     """``faults`` refuse the declaration. ``changes`` describe the differences in the kernel.
 
     ``disturbed`` is what needs a drain, and ``obstacles`` is what the drain has yet to remove.
+    ``taken_vlans`` are new VLANs, each with the bridge that loses its tag.
     """
 
     def __init__(self, declared: Mapping[Any, Any], machine: Machine) -> None:
@@ -67,7 +72,7 @@ class Plan:
         ]
         self.disturbed: list[str] = []
         self.obstacles: list[str] = []
-        self.disturbs_uplink = False
+        self.taken_vlans = [(it.name, bridge.name, it.tag) for it, bridge in self._taken_vlans()]
         self._find_disturbed()
         self.files = dict(machine.files)
         if not self.faults:
@@ -85,10 +90,12 @@ class Plan:
         present = {n: self._lowers(n) for n in self._affected if n in self._links}
         wanted = {n: lowers for n, lowers in present.items() if n not in self._owned}
         wanted |= {n: self.interfaces[n].lowers for n in self._affected & set(self.interfaces)}
-        restorable = [n for n in _upwards(present) if self._of(n) or self._is_implied_vlan(n)]
+        # `ifup` refuses all if one has no stanza. A bridge creates a VLAN that is its port.
+        forward = [n for n in _upwards(wanted) if n in self.interfaces or self._of(n)]
+        restorable = [n for n in _upwards(present) if self._of(n)]
         configured = self._configured_ips()
         return Change(
-            forward=Side(files={path: self.files[path] for path in paths}, up=_upwards(wanted)),
+            forward=Side(files={path: self.files[path] for path in paths}, up=forward),
             back=Side(files={path: saved.get(path, "") for path in paths}, up=restorable),
             nics=sorted(name for name in present if self._links[name].kind == NIC),
             virtual=sorted(
@@ -183,9 +190,9 @@ class Plan:
             below = link.master or link.parent
             if link.name in self._affected:
                 self.disturbed += (f"the address {own} on {link.name}" for own in link.addresses)
+                self.disturbed += [f"the SR-IOV functions of {link.name}"] * link.has_vfs
             elif below in self._affected and link.name.startswith(UPLINK_PORT):
                 self.disturbed.append(f"an uplink on {below}")
-                self.disturbs_uplink = True
             elif below in self._affected and link.name not in self._lowers(below):
                 self.obstacles.append(f"{link.name} is connected to {below}")
         for vlan, bridge in self._taken_vlans():
@@ -212,21 +219,22 @@ class Plan:
         for manager in self._machine.managers:
             yield f"{manager} configures this node: move its settings to {stanzas.MAIN} first"
         for line in stanzas.unsupported(self._machine.files):
-            yield f"ifupdown2 cannot read {line}: remove it, or use `source /ABSOLUTE/PATH/*`"
+            yield f"ifupdown2 cannot read {line}"
         options = {line for wanted in self.interfaces.values() for line in wanted.options}
         for stanza in self._stanzas:
             name = stanza.name
             if stanza.method == "dhcp":
                 yield f"{name} is configured by DHCP: give it a static address first"
-            elif name not in self._owned:
-                if stanza.method not in _METHODS or stanza.words("bond-master"):
-                    yield f"ifupdown2 cannot read the stanza of {name}: declare it, or remove it"
-            elif not stanza.is_ours:
+            elif stanza.words("bond-master", "slaves"):
+                yield f"ifupdown2 cannot read the stanza of {name}: give the bond `bond-slaves`"
+            elif name not in self._owned and stanza.method not in _METHODS:
+                yield f"ifupdown2 cannot read the stanza of {name}: declare it, or remove it"
+            elif name in self.interfaces and not stanza.is_ours:
                 yield from (
                     f"the stanza of {name} has `{line}`, which would be lost: add it to `options`, "
                     "or remove it"
                     for line in stanza.lines
-                    if _COMMAND.fullmatch(line) and line not in options
+                    if not _REPLACED.fullmatch(line) and line not in options
                 )
 
     def _address_faults(self) -> Iterator[str]:
@@ -234,6 +242,12 @@ class Plan:
         after: list[Interface | Link] = [*self.interfaces.values(), *others]
         present = {_ip(address) for link in self._links.values() for address in link.addresses}
         remaining = {_ip(address) for holder in after for address in holder.addresses}
+        main = self._machine.kept.get("novacron_address", ())
+        if main and not (present | remaining).intersection(main):
+            yield (
+                f"novacron_address is {', '.join(main)} on the node, which is none of its static "
+                "addresses: declare it, or correct /etc/hosts"
+            )
         for variable, ips in self._machine.kept.items():
             for ip in sorted(present.intersection(ips) - remaining):
                 yield f"the declaration drops {variable} ({ip}): give that address to an interface"
@@ -248,7 +262,7 @@ class Plan:
                 yield f"there are two gateways, {shown}: keep one"
 
     def _neighbour_faults(self) -> Iterator[str]:
-        """Yield the conflicts with interfaces that are not declared, and with routers."""
+        """Yield the conflicts with interfaces that are not declared."""
         for name in sorted(self._affected & set(self._links)):
             if self._links[name].kind != NIC and not (
                 self._of(name) or self._is_implied_vlan(name)
@@ -259,18 +273,12 @@ class Plan:
         users = {
             port: stanza.name
             for stanza in self._stanzas
-            for port in stanza.words("bridge-ports", "bond-slaves", "slaves")
+            for port in stanza.words("bridge-ports", "bond-slaves")
         }
         users |= {link.name: link.master for link in self._links.values() if link.master}
         for port, user in users.items():
             if user not in self._owned and (master := self._master(port)):
                 yield f"{port} is used twice, by {master} and {user}: declare {user} as null"
-        for vlan, bridge in self._taken_vlans():
-            if vlan.tag in self._machine.routed.get(bridge.name, ()):
-                yield (
-                    f"{vlan.name} would take VLAN {vlan.tag} away from the networks on "
-                    f"{bridge.name}: use {bridge.name}.{vlan.tag}"
-                )
 
     def _carried(self) -> dict[str, list[str]]:
         """Return the old DNS settings, for the interface with the gateway, or the first address."""

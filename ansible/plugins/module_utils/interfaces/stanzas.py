@@ -78,14 +78,20 @@ def normal(option: str) -> str:
 
 
 def unsupported(files: Mapping[str, str]) -> Iterator[str]:
-    """Yield the lines outside stanzas that ifupdown understands, and ifupdown2 does not."""
+    """Yield the lines outside stanzas that only ifupdown understands, with a remedy."""
     for path, text in files.items():
+        defined: set[str] = set()
         for line, words, owner in _lines(text):
-            if not words or words[0] == "auto" or words[0].startswith("allow-"):
+            if words[:1] == ["iface"] and ":" not in "".join(words[1:2]):
+                defined.add(owner)
+            is_start = bool(words) and (words[0] == "auto" or words[0].startswith("allow-"))
+            if is_start and (words[0] == "allow-auto" or defined.intersection(words[1:])):
+                yield f"`{line.strip()}` in {path}: write `auto NAME` before the stanza"
+            if is_start or not words:
                 continue
             is_absolute = words[0] == "source" and len(words) == 2 and words[1].startswith("/")
             if (words[0] == "iface" and "inherits" in words) or not (owner or is_absolute):
-                yield f"`{line.strip()}` in {path}"
+                yield f"`{line.strip()}` in {path}: remove it, or use `source /ABSOLUTE/PATH/*`"
 
 
 def with_block(files: Mapping[str, str], owned: Collection[str], block: str) -> dict[str, str]:

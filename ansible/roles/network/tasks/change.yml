@@ -12,42 +12,42 @@
       id: "{{ network_id }}"
       rollback_s: "{{ network_rollback_s }}"
   block:
-    - name: Find the VLANs of the cluster's networks
-      novacron.cluster.network_guard:
-        step: look
-        node: "{{ network_plan.node }}"
-        uplinks: "{{ agent_uplinks | default({}) }}"
-      delegate_to: "{{ network_keeper }}"
-      register: network_cluster
-      when: network_plan.node | length > 0
-
     - name: Check the cluster, cordon the node, and wait until its watchdog is disarmed
       novacron.cluster.network_guard:
         step: hold
         node: "{{ network_plan.node }}"
         addresses: "{{ network_plan.addresses + [novacron_address | lower] }}"
-        needs_cordon: "{{ network_plan.disturbs_uplink }}"
+        has_member: "{{ network_plan.has_member }}"
+        is_disruptive: "{{ network_plan.disturbed | length > 0 }}"
       delegate_to: "{{ network_keeper }}"
       when: network_is_in_cluster
 
-    # A wrong change cuts the connection, and the answer never comes.
-    - name: Arm the rollback, and change the interfaces
+    - name: Arm the rollback, and start the change
       novacron.cluster.node_interfaces:
         step: apply
-        routed: "{{ network_cluster.routed | default({}) }}"
       timeout: "{{ network_return_s }}"
       ignore_unreachable: true
 
-    - name: Close the old connection
-      ansible.builtin.meta: reset_connection
+    # The change may cut this connection, and TCP would take a minute to notice that the network is back.
+    - name: Wait until the interfaces are changed
+      novacron.cluster.node_interfaces:
+        step: settle
+      timeout: 20
+      register: network_settled
+      ignore_unreachable: true
+      ignore_errors: true
 
-    - name: Open a new connection
-      ansible.builtin.wait_for_connection:
-        timeout: "{{ network_return_s }}"
+    - name: Wait on another connection
+      ansible.builtin.include_tasks: settle.yml
+      when: network_settled is failed or network_settled is unreachable
+
+    - name: Connect again
+      ansible.builtin.import_tasks: reconnect.yml
 
     - name: Confirm the change
       novacron.cluster.node_interfaces:
         step: confirm
+      register: network_confirmed
       timeout: "{{ network_return_s }}"
       ignore_unreachable: true
   rescue:
@@ -55,13 +55,10 @@
       ansible.builtin.set_fact:
         network_error: "{{ ansible_failed_result.msg | default('a task has failed') }}"
 
-- name: Close the connection, which a rollback may have cut
-  ansible.builtin.meta: reset_connection
-
-# If this fails, the node stays cordoned, and is not fenced.
-- name: Wait until the node is reachable
-  ansible.builtin.wait_for_connection:
-    timeout: "{{ network_return_s }}"
+# A rollback cuts the connection, too. If this fails, the node stays cordoned, and is not fenced.
+- name: Connect again after a failure
+  ansible.builtin.include_tasks: reconnect.yml
+  when: network_error | length > 0 or network_confirmed is unreachable
 
 - name: Read the outcome
   novacron.cluster.node_interfaces:

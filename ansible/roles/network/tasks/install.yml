@@ -8,6 +8,7 @@
   loop:
     - /usr/local/lib/novacron
     - /etc/systemd/system/networking.service.d
+    - /etc/systemd/system/multi-user.target.d
 
 - name: Install the rollback, and order the network at boot
   ansible.builtin.copy:
@@ -23,6 +24,8 @@
       dest: /etc/systemd/system/novacron-network-restore.service
     - src: networking.conf
       dest: /etc/systemd/system/networking.service.d/novacron.conf
+    - src: multi-user.conf
+      dest: /etc/systemd/system/multi-user.target.d/novacron-network.conf
   loop_control:
     label: "{{ item.dest }}"
 

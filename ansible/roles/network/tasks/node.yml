@@ -8,6 +8,7 @@
     - name: Wait for the rollback of an interrupted run
       novacron.cluster.node_interfaces:
         step: wait
+      register: network_last
 
     - name: Plan the change
       ansible.builtin.import_tasks: plan.yml
@@ -17,7 +18,7 @@
         step: release
         node: "{{ network_plan.node }}"
       delegate_to: "{{ network_keeper }}"
-      when: network_plan.node | length > 0
+      when: network_plan.node | length > 0 and not (network_plan.is_due and network_last.outcome.errors | default([]))
 
     - name: Refuse to disturb guests
       ansible.builtin.assert:

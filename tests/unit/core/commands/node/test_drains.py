@@ -121,6 +121,17 @@ def test_only_a_cancelled_drain_opens_a_node_that_it_has_closed(
     assert world.node().cordoned is (cordoned or not cancelled)
 
 
+def test_a_cancelled_drain_leaves_a_later_cordon_with_hands_off() -> None:
+    world = MoveWorld()
+    operation_id = draining(world)
+    world.apply(SetCordon(node_id=world.node_id, cordoned=True, reason="", hands_off=True, by=USER))
+    world.apply(CancelOperation(operation_id=operation_id, by=USER))
+    world.undo(operation_id, "evacuate")
+    world.undo(operation_id, "cordon", uncordon_again)
+
+    assert (world.node().cordoned, world.node().hands_off) == (True, True)
+
+
 def test_a_node_is_not_opened_while_it_is_drained() -> None:
     world = MoveWorld()
     operation_id = draining(world)
