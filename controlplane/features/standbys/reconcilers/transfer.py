@@ -186,6 +186,9 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy
             return False
         if starts_from_copy(term.state, vm.id):
             return False
+        # Its capture would occupy the VM's node until the wait for a resumption ends.
+        if (destination := term.state.find(Node, series.node)) is None or destination.is_off:
+            return False
         source = term.state.find(Node, latest_vm.status.node or "")
         return source is not None and source.id == transfer.source.id and not source.is_off
 
