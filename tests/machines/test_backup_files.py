@@ -36,12 +36,15 @@ agent/bin/python -P -m agent.containers /mnt
 # Without writeback, only the journal has the file. Without the guest agent, nothing is frozen.
 WRITE = """\
 echo 0 >/proc/sys/vm/dirty_writeback_centisecs
-mkdir /srv/data
-head -c 3000000 /dev/urandom >/srv/data/report
-sync /srv/data/report /srv/data /srv
-sha256sum </srv/data/report
+mkdir /debian
+mount -t ext4 /dev/vda1 /debian
+cd /debian
+mkdir srv/data
+head -c 3000000 /dev/urandom >srv/data/report
+chroot . /usr/bin/sync srv/data/report srv/data srv
+sha256sum <srv/data/report
 """
-END_AGENT = "systemctl mask --runtime --now qemu-guest-agent"
+END_AGENT = "sleep 10; killall -KILL qemu-ga"
 DIRECTORY = "/root/1/srv/data"
 FIND_HELPER = "pgrep -f 'guest=novacron-disks-files-[0-9]'"
 
@@ -76,11 +79,10 @@ def test_synced_file_of_a_debian_guest_is_downloaded(
 ) -> None:
     cluster.novacron(f"image upload debian {debian_image}")
     cluster.defer("image rm debian --yes")
-    options = "--image debian --disk root=1 --vcpus 1 --memory 512MiB --hot-plug-ports 1"
-    cluster.create_vm("web", M2, options)
-    guest = cluster.guest("web")
+    # Debian's kernel and disk, with the tiny init: nested in an emulator, udev can time out.
+    guest = cluster.create_guest("web", M2, "--image debian --disk root=1")
     checksum = guest.run(WRITE).split()[0]
-    guest.start(f"systemd-run --on-active=10 {END_AGENT}")
+    guest.start(END_AGENT)
     wait_for(lambda: "guest_agent.0' state='disconnected" in guest.domain_xml(), "its agent's end")
     cluster.novacron(f"backup run web --target {BACKUP_TARGET}")
     backup = cluster.novacron("backup ls --vm web -o name").split()[0]
