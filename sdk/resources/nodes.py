@@ -68,11 +68,13 @@ class NodesResource(Resource):
         *,
         reason: str | UnsetType = UNSET,
         hands_off: bool | UnsetType = UNSET,
+        allow_fencing: bool | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> NodeView:
         """Cordon a node: place no new VMs on it.
 
-        ``hands_off``: also prevents fencing while the node is unreachable.
+        ``hands_off``: prevents fencing while the node is unreachable; ``allow_fencing`` ends
+        it.
 
         ``POST /api/v1/nodes/{node}/actions/cordon``
         """
@@ -80,7 +82,7 @@ class NodesResource(Resource):
             "POST",
             f"/api/v1/nodes/{segment(node)}/actions/cordon",
             None,
-            {"reason": reason, "hands_off": hands_off},
+            {"reason": reason, "hands_off": hands_off, "allow_fencing": allow_fencing},
             **options,
         ).decode(NodeView)
 
@@ -90,11 +92,13 @@ class NodesResource(Resource):
         *,
         reason: str | UnsetType = UNSET,
         hands_off: bool | UnsetType = UNSET,
+        allow_fencing: bool | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> NodeView:
         """Uncordon a node: place new VMs on it again.
 
-        ``hands_off``: also prevents fencing while the node is unreachable.
+        ``hands_off``: prevents fencing while the node is unreachable; ``allow_fencing`` ends
+        it.
 
         ``POST /api/v1/nodes/{node}/actions/uncordon``
         """
@@ -102,7 +106,7 @@ class NodesResource(Resource):
             "POST",
             f"/api/v1/nodes/{segment(node)}/actions/uncordon",
             None,
-            {"reason": reason, "hands_off": hands_off},
+            {"reason": reason, "hands_off": hands_off, "allow_fencing": allow_fencing},
             **options,
         ).decode(NodeView)
 

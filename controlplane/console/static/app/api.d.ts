@@ -2110,10 +2110,11 @@ export interface CopyView {
   took_s: number;
 }
 
-/** `hands_off`: also prevents fencing while the node is unreachable. */
+/** `hands_off`: prevents fencing while the node is unreachable; `allow_fencing` ends it. */
 export interface CordonOrderInput {
   reason?: string;
   hands_off?: boolean;
+  allow_fencing?: boolean;
 }
 
 /**
