@@ -9,7 +9,7 @@ agent_controlplane: >-
   {{ groups['novacron_controlplane'] | map('extract', hostvars, 'novacron_address') | map('novacron.cluster.in_url') | map('regex_replace', '$', ':8444') }}
 agent_log_level: info
 agent_labels: {}
-# Networks for VMs, each with its bridge on this node: {lan: br0}. Create the bridges yourself.
+# Networks for VMs, each with its bridge on this node: {lan: br0}. Declare the bridges in agent_interfaces (role network).
 agent_networks: {}
 # Installs Open vSwitch and OVN, for overlay networks. false removes them, unless a VM on this node uses an overlay.
 agent_ovn: false
@@ -20,7 +20,8 @@ agent_ovn_address: "{{ agent_address }}"
 agent_ovn_datapath: system
 # The least size of the kernel's connection tracking table with OVN, whose NICs and routers get half of it.
 agent_ovn_conntrack_max: 1048576
-# Uplinks for routers, each with its Linux bridge on this node: {wan: br0}. Create the bridges yourself. Needs agent_ovn.
+# Uplinks for routers, each with its Linux bridge on this node: {wan: br0}. Needs agent_ovn.
+# Declare the bridges in agent_interfaces (role network).
 agent_uplinks: {}
 # libvirt pools for disks; a missing one is created as a directory. Pools on NFS need no_root_squash.
 agent_pools:
