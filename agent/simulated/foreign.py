@@ -34,7 +34,13 @@ def describe(domain: SimulatedDomain) -> ForeignDomain:
 def _nic(port: Port) -> ForeignNic:
     address = bare_address(port.address or "") if port.guarded else ""
     network = "" if port.bridge or port.ovn else port.network
-    return ForeignNic(mac=port.mac, bridge=recorded_bridge(port), network=network, address=address)
+    return ForeignNic(
+        mac=port.mac,
+        bridge=recorded_bridge(port),
+        network=network,
+        address=address,
+        virtual_ips=port.virtual_ips if port.guarded else (),
+    )
 
 
 def files_in_use(

@@ -1,7 +1,7 @@
 """Changes the hardware of running guests, and reports what QEMU has afterwards (decision 91).
 
 Every step follows from a fresh reading of the hardware, so a change can be resumed at any point.
-Runs under the VM's lock, and never waits for a guest: the VM is queued again instead.
+Runs under the VM's lock, and never waits for a guest or a filter: the VM is queued again instead.
 
 Invariants: only the pending change plugs a device or connects a NIC. A refused change is in the
 fence before it is reported, and is never tried again: the leader frees what it had reserved.
@@ -49,6 +49,7 @@ class _Progress(Struct, kw_only=True):
 
     key: tuple[int, int]
     began_s: float
+    has_acted: bool = False
     asked_s: float | None = None
     result: LiveResult | None = None
 
@@ -70,10 +71,11 @@ class LiveChanges:
         fence: Fence,
         queue: WorkQueue,
         is_recorded: Callable[[str], bool],
+        filter_outcome: Callable[[Desired], str | None],
     ) -> None:
         self._is_recorded = is_recorded
         self._port = hypervisor.hot_plug
-        self._firewalls = hypervisor.firewalls
+        self._filter_outcome = filter_outcome
         self._fence = fence
         self._queue = queue
         self._guests: dict[str, _Guest] = {}
@@ -139,14 +141,17 @@ class LiveChanges:
         if progress.result is not None:
             return hardware
         code, refusal = HypervisorError.code, ""
+        sets_ips = _sets_virtual_ips(desired, change)
+        needs_copy = (sets_ips and not progress.has_acted) or change.kind is ChangeKind.ADD_NIC
         if self._fence.facts(desired.vm_id).refused_change == change.number:
             refusal = "it failed before the agent restarted: see the agent's log"
-        elif change.kind is ChangeKind.ADD_NIC and not self._is_recorded(desired.vm_id):
+        elif needs_copy and not self._is_recorded(desired.vm_id):
             if now_s - progress.began_s < RECORD_LIMIT_S:
                 self._queue.add_after(desired.vm_id, POLL_S)
                 return hardware
             refusal = "its node cannot store the VM's record copy: see the agent's log"
         else:
+            progress.has_acted = True
             try:
                 self._fence.check(desired.term, desired.vm_id, desired.revision)
                 await self._act(desired, change, progress, hardware)
@@ -155,9 +160,13 @@ class LiveChanges:
             except HypervisorError as error:
                 code, refusal = error.code, str(error)
             hardware = await self._read(desired)
+            if sets_ips and not refusal and hardware.nic(change.mac) is not None:
+                if (fault := self._filter_outcome(desired)) is None:
+                    return hardware
+                refusal = fault
         result = LiveResult(number=change.number, hardware=hardware)
         waited_s = asyncio.get_running_loop().time() - progress.began_s
-        unapplied = _IPS_WAIT if refusal and _sets_virtual_ips(desired, change) else ""
+        unapplied = _IPS_WAIT if refusal and sets_ips else ""
         if missing := _missing(desired, change, hardware) or unapplied:
             if change.kind is ChangeKind.REMOVE_NIC and not refusal and waited_s < RELEASE_LIMIT_S:
                 self._queue.add_after(desired.vm_id, POLL_S)
@@ -200,9 +209,6 @@ class LiveChanges:
                     await self._port.limit_nic(*domain, mac, limit)
                 if change.connects:
                     await self._port.set_link(*domain, mac, "up")
-                if _sets_virtual_ips(desired, change):
-                    definition = definition_of(desired, desired.generation)
-                    await self._firewalls.apply(definition, migrating=False)
 
     async def _bring_online(self, desired: Desired) -> OnlineSize:
         try:

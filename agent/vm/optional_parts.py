@@ -36,13 +36,13 @@ class OptionalParts:
     def sync_firewalls(self, desired: Desired) -> None:
         firewalls = self._hypervisor.firewalls
         is_known = self._firewalls is not None and desired.vm_id in self._firewalls
-        is_needed = desired.firewalls or any(port.virtual_ips for port in desired.ports)
+        is_needed = desired.firewalls or any(port.reserved_ips for port in desired.ports)
         if not (is_needed or is_known or firewalls.has_filters(desired.vm_id)):
             return
         if self._firewalls is None:
             from agent.vm.firewalls import FirewallSync
 
-            self._firewalls = FirewallSync(firewalls, self._queue)
+            self._firewalls = FirewallSync(firewalls, self._queue, self.is_recorded)
         self._firewalls.request(desired)
 
     async def follow_program(
@@ -69,9 +69,12 @@ class OptionalParts:
             from agent.vm.live_changes import LiveChanges
 
             self._live_changes = LiveChanges(
-                self._hypervisor, self._fence, self._queue, self.is_recorded
+                self._hypervisor, self._fence, self._queue, self.is_recorded, self._filter_outcome
             )
         await self._live_changes.follow(desired, domain)
+
+    def _filter_outcome(self, desired: Desired) -> str | None:
+        return None if self._firewalls is None else self._firewalls.outcome(desired)
 
     def add_to(self, report: VmReport) -> VmReport:
         for optional in (self._programs, self._live_changes):

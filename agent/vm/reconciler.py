@@ -179,7 +179,7 @@ class VmReconciler:
             self._optional.close()
 
     def plug_nics_once(self, is_recorded: Callable[[str], bool]) -> None:
-        """Let a VM's new NIC wait until its record copy is stored: a restore needs its address."""
+        """Let a VM's new NIC or virtual IP wait until its record copy is stored, for restores."""
         self._optional.is_recorded = is_recorded
 
     def take(self, desired: Desired) -> None:

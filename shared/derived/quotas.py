@@ -73,7 +73,7 @@ def amounts_of(record: Record | None) -> Amounts:
             earlier_gib, earlier_snapshots = _disk_amounts(before.disks, before.state)
             disk_gib, snapshots = max(disk_gib, earlier_gib), max(snapshots, earlier_snapshots)
         addresses = sum(port.address is not None and port.ovn is None for port in record.ports)
-        addresses += sum(len(port.virtual_ips) for port in record.ports)
+        addresses += sum(len(port.reserved_ips) for port in record.ports)
         vcpus, memory_mib = spec.vcpus, spec.memory_mib
         for size in (record.next_size, fallback_size(record)):
             if size is not None:

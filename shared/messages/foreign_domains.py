@@ -12,12 +12,14 @@ class ForeignNic(Struct, frozen=True, kw_only=True):
     """``network`` is the one that the node's configuration assigns to the bridge, if any.
 
     ``address`` is the one that NovaCron's anti-spoofing filter allows; empty without that filter.
+    The filter also allows the ``virtual_ips``.
     """
 
     mac: str
     bridge: str
     network: str = ""
     address: str = ""
+    virtual_ips: tuple[str, ...] = ()
 
 
 class ForeignDomain(Struct, frozen=True, kw_only=True):

@@ -30,7 +30,7 @@ from agent.libvirt.storage.domain_scan import DomainTexts
 from agent.libvirt.xml.domain import AUTOSTART, BEGUN, NOT_BEGUN, metadata_attributes, parse_xml
 from agent.libvirt.xml.domain_files import FileName
 from agent.libvirt.xml.foreign import Described, NodeResources, OtherUse, VolumeFacts, describe_xml
-from agent.libvirt.xml.nwfilter import guarded_address, nic_filter_name
+from agent.libvirt.xml.nwfilter import allowed_virtual_ips, guarded_address, nic_filter_name
 from agent.pci_devices import disk_controllers
 from shared.errors import DomainNotFound, HypervisorError
 from shared.messages.foreign_domains import ForeignDomain, ForeignNic
@@ -194,14 +194,17 @@ def _describe(
 
 
 def _with_address(connection: libvirt.virConnect, vm_id: str | None, nic: ForeignNic) -> ForeignNic:
-    """Return a NIC with its address; one with security groups has that in its own filter."""
-    if vm_id is None or nic.address:
+    """Return a NIC with the addresses in its own filter, if it has one."""
+    if vm_id is None:
         return nic
     name = nic_filter_name(vm_id, nic.mac)
     if name not in connection.listNWFilters():
         return nic
     root = parse_xml(connection.nwfilterLookupByName(name).XMLDesc(0))
-    return nic if root is None else replace(nic, address=guarded_address(root))
+    if root is None:
+        return nic
+    address = nic.address or guarded_address(root)
+    return replace(nic, address=address, virtual_ips=allowed_virtual_ips(root))
 
 
 def _refusals(domain: libvirt.virDomain) -> Iterator[str]:

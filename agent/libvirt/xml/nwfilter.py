@@ -125,6 +125,12 @@ def guarded_address(parent: etree._Element) -> str:
     return ""
 
 
+def allowed_virtual_ips(root: etree._Element) -> tuple[str, ...]:
+    """Return the addresses that ``add_virtual_ips`` has added to a NIC's own filter."""
+    matches = root.iterfind("./rule/*[@srcmacaddr][@srcipaddr]")
+    return tuple(str(match.get("srcipaddr")) for match in matches)
+
+
 def nic_filter_name(vm_id: str, mac: str) -> str:
     return f"{NIC_PREFIX}{vm_id}-{mac.lower().replace(':', '')}"
 

@@ -67,7 +67,8 @@ def _with_copied_virtual_ips(transaction: Transaction, vm: Vm, newer: Vm, by: Au
         ports.append(replace(port, virtual_ips=found.virtual_ips, leaving_ips=found.leaving_ips))
     if tuple(ports) == vm.ports:
         return vm
-    ports = [NicRecovery(transaction, by, [], []).with_virtual_ips(vm, port) for port in ports]
+    recovery = NicRecovery(transaction, by, [], [])
+    ports = [recovery.with_virtual_ips(vm, port, prevails=True) for port in ports]
     transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["nics"])
     put_vm(transaction, with_ports(vm, ports))
     return transaction.vm(vm.id)

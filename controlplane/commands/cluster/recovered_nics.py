@@ -92,11 +92,11 @@ class NicRecovery:
         # The UUID of an overlay port stays: the guest's tap has it.
         return replace(port, ovn=port.ovn and replace(port.ovn, network=network.id))
 
-    def with_virtual_ips(self, vm: Vm, port: Port) -> Port:
+    def with_virtual_ips(self, vm: Vm, port: Port, *, prevails: bool = False) -> Port:
         """Take a port's addresses from the VMs that have them as virtual IPs and cannot share them.
 
-        The port is newer than their restored records. But a guest that is known to run keeps what
-        it has, and the port is returned without it.
+        The port is newer than their restored records. A guest that is known to run is an obstacle,
+        unless the port's own guest runs with that virtual IP, and so ``prevails``.
         """
         transaction, own = self._transaction, bare_address(port.address or "")
         for address in (own, *port.reserved_ips):
@@ -107,11 +107,17 @@ class NicRecovery:
             running = next(
                 (u for u in rivals if has_open_attempt(u) and not u.status.unproven), None
             )
+            if prevails and address in port.virtual_ips:
+                running = None
             if running is not None and address == own:
                 self._obstacles.append(f"its address {own} is used by {_remove_nic(running)}")
+            elif running is not None and address in port.virtual_ips:
+                self._obstacles.append(
+                    f"its virtual IP {address} is used by VM {running.name!r} ({running.id}) of "
+                    "another tenant: stop that VM, which then loses the address"
+                )
             elif running is not None:
-                port = _without(port, port.network_key, address)
-                self._notes.append(f"it loses its virtual IP {address}, which another tenant uses")
+                port = _without(port, port.network_key, address)  # It has given that one up.
             for rival in rivals if running is None else ():
                 ports = [_without(theirs, port.network_key, address) for theirs in rival.ports]
                 put_vm(transaction, with_ports(rival, ports))

@@ -19,9 +19,11 @@ from controlplane.commands.reservations import (
     reserved_by,
 )
 from controlplane.commands.restored import is_recovering
-from shared.errors import FieldError
+from controlplane.commands.shared_objects import is_open_to
+from shared.errors import FieldError, NovacronError, StateConflict, ValidationFailed
 from shared.model import Vm
 from shared.parts.attachments import Port, bare_address
+from shared.records.identity import Share
 from shared.records.networks import Network
 
 # The code of faults that depend on what other VMs have.
@@ -40,6 +42,15 @@ def virtual_ip_faults(
     if not wanted:
         return
     network = records.named(Network, port.network) if port.ovn is None else None
+    if network is not None and not is_open_to(network, tenant, records.find(Share, network.id)):
+        if port.address is not None:
+            if new := ", ".join(address for address in wanted if address not in port.reserved_ips):
+                why = f"network {port.network!r} is no longer shared with this tenant"
+                message = f"cannot reserve {new}, because {why}: ask an administrator"
+                yield FieldError(f"{pointer}/virtual_ips", "not_allowed", message)
+                return
+        else:
+            network = None  # It must appear not to exist.
     if network is None or network.nat or network.subnet is None:
         message = (
             f"network {port.network!r} has no subnet, so its guests can already use any address"
@@ -62,6 +73,13 @@ def virtual_ip_faults(
             yield FieldError(at, IN_USE, f"{address} is this VM's own address: choose a free one")
         elif why := _why_taken(records, tenant, network, address):
             yield FieldError(at, IN_USE, f"{address} {why}")
+
+
+def refusal_of(faults: Sequence[FieldError]) -> NovacronError:
+    """Return ValidationFailed with all faults; StateConflict if virtual IPs are only in use."""
+    if all(fault.code == IN_USE for fault in faults):
+        return StateConflict("; ".join(fault.message for fault in faults))
+    return ValidationFailed(tuple(faults))
 
 
 def free_virtual_ips(
@@ -111,8 +129,11 @@ def _why_taken(records: Reservations, tenant: str, network: Network, address: st
         return "may be in use until all nodes have reported after the cluster restore: try later"
     if (holder := records.vm_id_by_address(network.key, address)) is not None:
         return f"is the address of {holder_name(records, tenant, holder)}: choose a free one"
-    if any(vm.tenant != tenant for vm in records.vms_with_virtual_ip(network.key, address)):
+    users = records.vms_with_virtual_ip(network.key, address)
+    if any(vm.tenant != tenant for vm in users):
         return "is a virtual IP of another tenant: choose a free one"
+    if address in network.kept and not users:
+        return "is reserved for a guest that was released: choose a free one"
     if any(is_in_range(outside, address) for outside in records.outside_networks()):
         return "is reserved for routers and floating IPs: choose a free one"
     if unrecorded := address_holders(records, network, address):

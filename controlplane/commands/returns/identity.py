@@ -19,7 +19,7 @@ from controlplane.commands.resources.returning_records import unused_name
 from controlplane.commands.tpm import current_firmware, replace_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.uefi import node_may_have_newer
-from controlplane.commands.vm.vm_allocation import free_mac, port_of
+from controlplane.commands.vm.vm_allocation import free_mac, plain_port
 from shared.derived.unpinned_vms import tie_by_tpm
 from shared.derived.vm_properties import is_deleted, ports_of, unknown_node
 from shared.errors import FieldError, StateConflict
@@ -133,7 +133,10 @@ def with_identity(transaction: Transaction, old: Vm, by: Author) -> Vm:
         if volume is not None and transaction.by_name(Volume, name, old.tenant) is None:
             transaction.put(replace(volume, name=name))
     name = old.name if transaction.vm_by_name(old.tenant, given_up.name) else given_up.name
-    transaction.event("vm.changed", old.id, by, tenant=old.tenant, changed=["name", "nics"])
+    pairs = zip(given_up.ports, ports, strict=True)
+    lost = [ip for was, port in pairs for ip in was.virtual_ips if ip not in port.virtual_ips]
+    note = {"detail": f"its virtual IP {', '.join(lost)} is no longer free"} if lost else {}
+    transaction.event("vm.changed", old.id, by, tenant=old.tenant, changed=["name", "nics"], **note)
     if old.domain_uuid != given_up.uuid:  # The file under that UUID may be the other VM's.
         old = replace_firmware(transaction, old, current_firmware(transaction, old))
     assert old.transit is not None, "it has migrated"
@@ -145,9 +148,9 @@ def _connected(transaction: Transaction, vm: Vm, before: tuple[Port, ...]) -> tu
     ports: list[Port] = []
     for nic, was in zip(vm.spec.nics, before, strict=True):
         for address in (was.address and bare_address(was.address), None):
-            wish = replace(nic, mac=was.mac, address=address, virtual_ips=())
+            wish = replace(nic, mac=was.mac, address=address, virtual_ips=was.virtual_ips)
             faults: list[FieldError] = []
-            port = port_of(transaction, vm.tenant, vm.id, wish, was.mac, ports, "", faults)
+            port = plain_port(transaction, vm.tenant, vm.id, wish, was.mac, ports, "", faults)
             if not faults:
                 break
         else:

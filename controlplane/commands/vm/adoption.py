@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition
+from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import (
     ADOPT,
     MANAGE,
@@ -91,6 +92,8 @@ class AdoptDomain(Struct, frozen=True, kw_only=True, tag="adopt_domain"):
                 f"VM {known.name!r} on {where} has the same UUID as {domain.name!r}"
             )
         vm = _vm_of(transaction, self.tenant, node.id, domain, known)
+        if any(port.virtual_ips for port in vm.ports):
+            vm = _with_virtual_ips(transaction, vm, self.by)
         forget_deleted(transaction, vm.id)  # It was undeleted after the restored backup.
         transaction.audit(ADOPT, vm.id, self.by, vm.tenant)
         transaction.event(
@@ -186,7 +189,8 @@ def possible_ports(networks: Iterable[Network], nic: ForeignNic) -> Iterator[Por
             yield port
         else:
             if address in subnet:
-                yield replace(port, address=f"{address}/{subnet.prefixlen}")
+                own = f"{address}/{subnet.prefixlen}"
+                yield replace(port, address=own, virtual_ips=nic.virtual_ips)
 
 
 def observe_adopted(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm | None:
@@ -263,6 +267,19 @@ def _as_seen(vm: Vm, power: ObservedPower) -> Vm:
         spec=replace(vm.spec, power=wanted),
         status=replace(vm.status, power_seen=power),
     )
+
+
+def _with_virtual_ips(transaction: Transaction, vm: Vm, by: Author) -> Vm:
+    """Reserve the virtual IPs of a VM whose record a restore has lost. Raises StateConflict."""
+    from controlplane.commands.cluster.recovered_nics import NicRecovery
+
+    obstacles: list[str] = []
+    recovery = NicRecovery(transaction, by, obstacles, [])
+    ports = [recovery.with_virtual_ips(vm, port) for port in vm.ports]
+    if obstacles:
+        why = "; ".join(obstacles)
+        raise StateConflict(f"domain {vm.domain_name!r} cannot be adopted by this tenant: {why}")
+    return with_ports(vm, ports)
 
 
 def _marking(vm: Vm) -> Vm:

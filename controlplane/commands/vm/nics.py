@@ -18,7 +18,7 @@ from controlplane.commands.network.nic_groups import (
     with_default_group,
 )
 from controlplane.commands.network.routing import check_floating_ip_kept, with_default_route
-from controlplane.commands.network.virtual_ips import IN_USE, virtual_ip_faults, with_ports
+from controlplane.commands.network.virtual_ips import refusal_of, virtual_ip_faults, with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -75,7 +75,7 @@ class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
         if changed.ports[-1].ovn is not None:
             faults += _older_ovn(transaction, vm)
         if faults:
-            raise ValidationFailed(tuple(faults))
+            raise refusal_of(faults)
         check_floating_ip_kept(transaction, changed)
         nic = with_default_group(transaction, vm.tenant, self.nic, changed.ports[-1], self.by)
         changed = with_nic_spec(changed, len(vm.spec.nics), nic)
@@ -209,10 +209,8 @@ def _with_virtual_ips(transaction: Transaction, vm: Vm, index: int, wanted: tupl
     ports = list(ports_of(vm.id, vm.spec, vm.ports))
     port = ports[index]
     faults = tuple(virtual_ip_faults(transaction, vm.tenant, port, wanted, ports, ""))
-    if any(fault.code != IN_USE for fault in faults):
-        raise ValidationFailed(faults)
     if faults:
-        raise StateConflict("; ".join(fault.message for fault in faults))
+        raise refusal_of(faults)
     if wanted == port.virtual_ips:
         return vm
     if wanted and port.address is None:

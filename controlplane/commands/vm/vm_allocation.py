@@ -116,12 +116,12 @@ def port_of(
     faults: list[FieldError],
 ) -> Port:
     """Return a new NIC's port beside a VM's ``others``; ``with_default_route`` completes it."""
-    port = _plain_port(library, tenant, vm_id, nic, mac, others, pointer, faults)
+    port = plain_port(library, tenant, vm_id, nic, mac, others, pointer, faults)
     faults += virtual_ip_faults(library, tenant, port, nic.virtual_ips, others, pointer)
     return replace(port, virtual_ips=nic.virtual_ips)
 
 
-def _plain_port(
+def plain_port(
     library: Library,
     tenant: str,
     vm_id: str,
@@ -131,6 +131,7 @@ def _plain_port(
     pointer: str,
     faults: list[FieldError],
 ) -> Port:
+    """Return a port without the NIC's virtual IPs, none of which becomes its own address."""
     network = usable(library, Network, nic.network, tenant)
     if network is None and library.named(Network, nic.network) is not None:
         # The network is restricted to other tenants, so it must appear not to exist.

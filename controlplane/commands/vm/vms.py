@@ -29,6 +29,7 @@ from controlplane.commands.generation_ids import first_generation_id
 from controlplane.commands.member_health import after_power_request, after_start_request
 from controlplane.commands.memory.resuming import with_resume
 from controlplane.commands.network.nic_groups import with_default_group
+from controlplane.commands.network.virtual_ips import refusal_of
 from controlplane.commands.operations import (
     CREATE,
     DELETE,
@@ -147,7 +148,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
         vm_id = transaction.new_id("vm")
         parts = parts_of(transaction, self.tenant, vm_id, self.spec)
         if parts.faults:
-            raise ValidationFailed(parts.faults)
+            raise refusal_of(parts.faults)
         if self.seed is not None:
             require_level(transaction, IMAGES_LEVEL, "cloud-init")
             transaction.put(replace(self.seed, created_at=transaction.now))

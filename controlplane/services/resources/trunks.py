@@ -15,10 +15,17 @@ def trunk_faults(new: NewNetwork) -> Iterator[FieldError]:
     if new.trunk is None:
         return
     try:
-        tags_of(new.trunk)
+        tags = tags_of(new.trunk)
     except ValueError as error:
-        message = f"{error}: list IDs from 1 to {VLAN_MAX} and ascending ranges, as in 20,30-39"
+        message = f"{error}: list IDs from 2 to {VLAN_MAX} and ascending ranges, as in 20,30-39"
         yield FieldError("/trunk", "bad_format", message)
+    else:
+        if DEFAULT_VLAN in tags:
+            message = (
+                f"cannot include {DEFAULT_VLAN}: the uplink removes that tag, so a guest could "
+                "reach any VLAN with a second one. Add another NIC for the untagged network"
+            )
+            yield FieldError("/trunk", "not_allowed", message)
     if new.bridge is None:
         yield FieldError("/trunk", "not_allowed", "requires a bridge")
     if new.guarded:

@@ -21,7 +21,7 @@ def with_inherited_groups(
 ) -> tuple[NicSpec, ...]:
     """Return ``nics`` with the groups of those that they replace, unless they choose a filter.
 
-    They also keep a link that is down, and a rate limit unless they have their own.
+    They also keep a link that is down, and a rate limit and virtual IPs unless they have their own.
     A NIC replaces one in the same network, or else the first one that no other NIC replaces.
     """
     remaining, result = list(replaced), list(nics)
@@ -34,14 +34,15 @@ def with_inherited_groups(
             remaining.remove(same)
             result[index] = _inherit(nic, same)
     for index, old in zip(unmatched, remaining, strict=False):
-        # The choice to leave a NIC unfiltered was made for its network only.
-        result[index] = _inherit(nics[index], replace(old, unfiltered=False))
+        # The choice to leave a NIC unfiltered, and its virtual IPs, are for its network only.
+        result[index] = _inherit(nics[index], replace(old, unfiltered=False, virtual_ips=()))
     return tuple(result)
 
 
 def _inherit(nic: NicSpec, old: NicSpec) -> NicSpec:
     link = nic.link if old.link == "up" else old.link
     nic = replace(nic, link=link, mbit_per_s=nic.mbit_per_s or old.mbit_per_s)
+    nic = replace(nic, virtual_ips=nic.virtual_ips or old.virtual_ips)
     if nic.groups or nic.unfiltered:
         return nic
     return replace(nic, groups=old.groups, unfiltered=old.unfiltered)

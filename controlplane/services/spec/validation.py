@@ -6,12 +6,13 @@ lack of free resources is not: such a VM stays pending.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 
 from msgspec import Struct
 
 from controlplane.commands.expiry import check_expiry_level
 from controlplane.commands.live.growth import setting_faults
+from controlplane.commands.network.virtual_ips import refusal_of
 from controlplane.commands.placement_errors import placement_faults
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
@@ -49,8 +50,13 @@ class _Offered(Struct, frozen=True):
     has_ovn: bool
 
 
-def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
-    """Raise ValidationFailed with every fault of a new VM, or UpgradeUnfinished for new fields.
+def check_new_vm(
+    state: ClusterState,
+    tenant: str,
+    new: NewVm,
+    refusal: Callable[[tuple[FieldError, ...]], Exception] = refusal_of,
+) -> None:
+    """Raise the ``refusal`` of all faults of a new VM, or UpgradeUnfinished for new fields.
 
     A leader of an older release would drop fields that it does not know.
     """
@@ -63,7 +69,7 @@ def check_new_vm(state: ClusterState, tenant: str, new: NewVm) -> None:
     if new.expiry is not None:
         check_expiry_level(state)
     if faults := new_vm_faults(state, tenant, new):
-        raise ValidationFailed(faults)
+        raise refusal(faults)
     check_has_root(new.spec)
 
 

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import rules_of
 from controlplane.commands.network.routing import default_route_port
+from controlplane.commands.network.virtual_ips import refusal_of
 from controlplane.commands.upgrade import STORAGE_LEVEL, check_spec, require_level
 from controlplane.commands.vm.nics import NIC_CHANGES, AddNic, RemoveNic, with_nic, with_nic_spec
 from controlplane.services.context import Context, Permission, Principal
@@ -23,7 +24,7 @@ from controlplane.services.spec.validation import network_faults
 from controlplane.services.vm import vms
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.vm_properties import ports_of
-from shared.errors import FieldError, ValidationFailed
+from shared.errors import FieldError
 from shared.model import NicSpec, Vm
 from shared.parts.attachments import Port
 from shared.parts.live.changes import Link
@@ -90,7 +91,7 @@ async def add_nic(context: Context, principal: Principal, reference: str, nic: N
         faults += _node_faults(context, principal, vm, unlimited)
         faults += limit_faults(context, principal, unlimited, changed, "/mbit_per_s")
     if faults:
-        raise ValidationFailed(tuple(faults))
+        raise refusal_of(faults)
     command = AddNic(vm_id=vm.id, nic=nic, by=principal.author)
     return vms.changed(context, await context.execute(command), vm)
 

@@ -108,7 +108,7 @@ class RecoveryMember(Record, frozen=True, kw_only=True):
     ``rests`` is the state of the stopped VM that the newest copy has. The copy ``is_complete``
     while the source reports that state, and was so until ``complete_until``. ``is_broken``: its
     node lacks the newest copy. ``failures`` counts the failed attempts in a row; ``problem`` is the
-    last cause.
+    last cause. ``warnings`` tell which addresses its standby VM could not get.
     """
 
     plan: str
@@ -132,6 +132,7 @@ class RecoveryMember(Record, frozen=True, kw_only=True):
     failures: int = 0
     problem: str = ""
     failover: Failover | None = None
+    warnings: tuple[str, ...] = ()
 
     @property
     def lasting(self) -> RecoveryMember:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import Mock, patch
 
 import pytest
 from msgspec.structs import replace
@@ -14,7 +15,9 @@ from controlplane.features.security_groups.services.nics import set_nic_groups
 from controlplane.features.undelete.services.requests import VmUndeleteOrder, undelete_vm
 from controlplane.services.context import Scope
 from controlplane.services.identity.tenants import NewTenant, create_tenant
+from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.schemas.views import VmView
+from controlplane.services.vm.adoption import adopt_domain
 from controlplane.services.vm.clones import CloneOrder, clone_vm
 from controlplane.services.vm.nics import add_nic, remove_nic
 from controlplane.services.vm.vms import act_on_vm, delete_vm
@@ -180,3 +183,39 @@ def test_restored_vm_does_not_start_with_an_address_that_has_become_virtual() ->
             await bench.call(act_on_vm, "old", VmAction.START)
 
     run(story)
+
+
+def test_address_waits_for_the_record_copy_and_its_filter_holds_no_lock() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        node = bench.node_of(await bench.create("web-1", nics=(LAN,)))
+        with patch.object(node.record_copies, "write", Mock(side_effect=OSError("full"))):
+            failed = await outcome(bench, await set_ips(bench, "web-1", VIP))
+            assert ("record copy" in str(failed.error), allowed(bench)) == (True, set())
+        await bench.until(lambda: allowed(bench) == {VIP})
+
+        with patch.object(SimulatedFirewalls, "apply", lambda *_, **__: asyncio.sleep(600)):
+            await set_ips(bench, "web-1")
+            await asyncio.sleep(5)
+            assert bench.vm("web-1").ports[0].leaving_ips == (VIP,)
+            await bench.call(act_on_vm, "web-1", VmAction.STOP)
+
+    run(story, nodes=1)
+
+
+def test_address_of_a_vm_without_a_record_copy_stays_reserved() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("web-1", nics=(WITH_VIP,))
+        node = bench.node_of(vm)
+        await bench.disaster.strike(bench.backup)
+        node.crash_agent()
+        node.record_copies.files.clear()
+        node.start_agent()
+        await bench.disaster.until_recovered()
+        await create_rival(bench)
+        with pytest.raises(StateConflict, match="yet to recover"):
+            await set_ips(bench, "rival", VIP)
+        await bench.call(adopt_domain, node.name, AdoptOrder(domain=vm.id))
+        with pytest.raises(StateConflict, match="of another tenant"):
+            await set_ips(bench, "rival", VIP)
+
+    run(story, nodes=1)

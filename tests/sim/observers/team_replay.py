@@ -132,7 +132,7 @@ def amounts_of(record: Record) -> Iterator[tuple[str, int]]:
         kept = ([each for each in state.snapshots if not each.temporary] for _, state in states)
         yield "snapshots", max(map(len, kept))
         yield "addresses", len([port for port in record.ports if port.address and not port.ovn])
-        yield "addresses", sum(len(nic.virtual_ips) for nic in record.spec.nics)
+        yield "addresses", sum(len(port.virtual_ips + port.leaving_ips) for port in record.ports)
     elif isinstance(record, StandbySeries) and not (record.superseded or record.deleting):
         yield "disk_gib", sum(disk.size_gib for disk in record.disks)
     elif isinstance(record, Volume):

@@ -121,7 +121,9 @@ class ReplicationWorld(TransitWorld):
             self.apply(self.next_copy(name))
         return self.standby(name)
 
-    def follow(self, name: str = "web", node_id: str = "", **changes: Any) -> Automatic:
+    def follow(
+        self, name: str = "web", node_id: str = "", warnings: tuple[str, ...] = (), **changes: Any
+    ) -> Automatic:
         member = self.member(name)
         assert member is not None
         wanted = spec(**{"disks": (ROOT,), "power": Power.STOPPED} | changes)
@@ -144,6 +146,7 @@ class ReplicationWorld(TransitWorld):
             vm_id=member.vm,
             node_id=node_id,
             check=self.capacity.check_capacity,
+            warnings=warnings,
         )
         return Automatic(follow)
 

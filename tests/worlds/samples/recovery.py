@@ -44,6 +44,7 @@ MEMBER = recovery.RecoveryMember(
     failures=2,
     problem="no answer",
     failover=_FAILOVER,
+    warnings=("it gets another address",),
 )
 
 RECOVERY: tuple[Struct, ...] = (

@@ -11,10 +11,10 @@ from collections.abc import Iterator, Mapping
 from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import default_group, effective_groups, group_named
-from controlplane.commands.network.virtual_ips import free_virtual_ips
+from controlplane.commands.network.virtual_ips import IN_USE, free_virtual_ips, virtual_ip_faults
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.shared_objects import usable
-from controlplane.commands.vm.vm_allocation import port_of
+from controlplane.commands.vm.vm_allocation import plain_port
 from controlplane.features.peers import wire
 from controlplane.features.peers.rules import rules_digest
 from controlplane.services.schemas.plan_views import ReasonView
@@ -45,6 +45,7 @@ class NicPlan:
 
     def _nic(self, index: int, nic: NicSpec, was: Port, networks: Mapping[str, str]) -> NicSpec:
         nic = replace(nic, network=networks.get(was.network, was.network), address=None)
+        nic = replace(nic, virtual_ips=was.virtual_ips)
         network = usable(self._records, Network, nic.network, self._vm.tenant)
         if was.ovn and network and not network.ovn and was.network not in networks:
             why = (
@@ -65,11 +66,13 @@ class NicPlan:
         if nic.network != was.network:
             self.changes.append(f"NIC {nic.mac} moves from network {was.network} to {nic.network}")
         told = [*self._addresses(was, port, olds, kept), *self._filters(nic, was, port)]
-        if lost := ", ".join(ip for ip in was.virtual_ips if ip not in free):
-            why = f"{port.network} cannot reserve the virtual IP {lost} for it here"
+        collides = bool(was.address) and any(code == "address_in_use" for code, _ in told)
+        if lost := [ip for ip in was.virtual_ips if ip not in free]:
+            collides = collides or self._is_any_taken(port, lost)
+            why = f"{port.network} cannot reserve the virtual IP {', '.join(lost)} for it here"
             told.append(("virtual_ip_lost", f"{why}: set another one, also in the guest"))
         # Anti-spoofing keeps a guest off another VM's address. Without it, only the link does.
-        if was.address and not port.guarded and any(code == "address_in_use" for code, _ in told):
+        if collides and not (port.guarded and port.address):
             nic = replace(nic, link="down")
             why = "it arrives disconnected: change the address, then run novacron vm nic set"
             told.append(("link_down", f"{why} {self._vm.name} {nic.mac} --link up"))
@@ -78,7 +81,9 @@ class NicPlan:
 
     def _port(self, nic: NicSpec) -> Port:
         """Return a NIC's port, without an address if it cannot have the one that it asks for."""
-        return port_of(self._records, self._vm.tenant, "", nic, nic.mac or "", self._ports, "", [])
+        return plain_port(
+            self._records, self._vm.tenant, "", nic, nic.mac or "", self._ports, "", []
+        )
 
     def _addresses(
         self, was: Port, port: Port, olds: list[str], kept: str | None
@@ -103,6 +108,11 @@ class NicPlan:
         elif was.address is not None:
             why = f"{port.network} assigns no addresses, so nothing reserves {was.address} there"
             yield "address_unmanaged", f"{why}; the guest keeps it, unless it uses DHCP"
+
+    def _is_any_taken(self, port: Port, addresses: list[str]) -> bool:
+        faults = virtual_ip_faults(self._records, self._vm.tenant, port, addresses, self._ports, "")
+        is_reserved = any(fault.code == IN_USE for fault in faults)
+        return is_reserved or not self._used_in(port).isdisjoint(addresses)
 
     def _used_in(self, port: Port) -> set[str]:
         """Return the addresses that VMs in a port's network have, or that their guests report."""

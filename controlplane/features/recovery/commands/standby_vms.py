@@ -60,6 +60,7 @@ class FollowOriginal(Struct, frozen=True, kw_only=True):
     vm_id: str
     node_id: str
     check: CapacityCheck
+    warnings: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> None:
         since, member = transaction.savepoint(), _replicating(transaction, self.member_id)
@@ -82,7 +83,7 @@ class FollowOriginal(Struct, frozen=True, kw_only=True):
         self._place(transaction, vm, before, member.plan)
         check_quotas(transaction, since)
         member = replace(member, vm=vm.id, followed=self.digest, machine=found.machine)
-        transaction.put(replace(member, pending=None, problem=""))
+        transaction.put(replace(member, pending=None, problem="", warnings=self.warnings))
 
     def _place(self, transaction: Transaction, vm: Vm, before: Vm | None, plan_id: str) -> None:
         """Write a VM, if its node, or its next one, has the space for its disks."""

@@ -27,6 +27,8 @@ from shared.records.identity import Role, Tenant
 from shared.records.peering.peers import Peer
 from shared.records.peering.recovery import RecoveryMember, RecoveryPlan
 
+_ABOUT_ADDRESSES = ("address_changes", "address_in_use", "virtual_ip_lost", "link_down")
+
 
 class StandbyVms:
     def __init__(self, term: TermParts, capacity: Capacity) -> None:
@@ -74,6 +76,7 @@ class StandbyVms:
                 vm_id="" if standby is None else standby.id,
                 node_id=await _new_node(context, wanted, standby),
                 check=self._capacity.check_capacity,
+                warnings=tuple(w.message for w in planned.warnings if w.code in _ABOUT_ADDRESSES),
             )
             await self._term.applier.submit(follow)
 

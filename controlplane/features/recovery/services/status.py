@@ -196,6 +196,7 @@ def _warnings(
         and not any(plan.id in m.also for m in every(state, RecoveryMember))
     ):
         yield no_match(plan)
+    yield from (f"{member.name}: {text}" for member in members for text in member.warnings)
     vms = filter(None, (state.find(Vm, member.vm) for member in members if not member.failover))
     if bad := [vm.name for vm in vms if ORDER_LABEL in vm.labels and order_of(vm) is None]:
         yield f"the label {ORDER_LABEL} is no whole number, so these VMs start last: {some(bad)}"

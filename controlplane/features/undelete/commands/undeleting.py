@@ -22,7 +22,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import reaches, without_disk
 from controlplane.commands.vm.vm_allocation import (
     free_mac,
-    port_of,
+    plain_port,
     too_many_ovn_nics,
 )
 from controlplane.commands.vm.vms import check_name_free
@@ -290,8 +290,8 @@ def _connected(
 
     def connect(mac: str, wanted: str | None) -> tuple[Port, list[FieldError]]:
         faults: list[FieldError] = []
-        asked = replace(nic, mac=mac, address=wanted, virtual_ips=())
-        port = port_of(transaction, vm.tenant, vm.id, asked, mac, others, "", faults)
+        asked = replace(nic, mac=mac, address=wanted)
+        port = plain_port(transaction, vm.tenant, vm.id, asked, mac, others, "", faults)
         if port.ovn is not None:
             faults += too_many_ovn_nics(transaction, (*others, port), "")
         return port, faults

@@ -129,7 +129,7 @@ class MaintainGroups:
         try:
             check_capacity(context)
             new = new_member(context, group, group.version(step.version))
-            check_new_vm(context.state, group.tenant, new)
+            check_new_vm(context.state, group.tenant, new, ValidationFailed)
             seed = encrypted_seed(context, Principal("", frozenset(), Scope(group.tenant)), new)
             add = TakeStep(group_id=group.id, step=step, around=around, name=new.name, seed=seed)
             await self._submit(add)

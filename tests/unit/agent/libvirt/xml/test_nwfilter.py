@@ -5,12 +5,14 @@ from __future__ import annotations
 import pytest
 from lxml import etree
 
+from agent.libvirt.xml.nic_filter import nic_filter_xml
 from agent.libvirt.xml.nwfilter import (
     BY_IPV4,
     BY_IPV6,
     BY_MAC,
     FILTERS,
     add_filters,
+    allowed_virtual_ips,
     filter_xml,
     guarded_address,
 )
@@ -62,3 +64,10 @@ def test_address_is_read_back_from_the_filter_of_a_guarded_nic(address: str | No
     )
 
     assert guarded_address(interface) == (address or "").partition("/")[0]
+
+
+@pytest.mark.parametrize("addresses", [(), ("10.0.4.8", "10.0.4.9"), ("fd00::8",)])
+def test_virtual_ips_are_read_back_from_the_filter_of_a_nic(addresses: tuple[str, ...]) -> None:
+    port = Port(network="lan", mac=PORT.mac, guarded=True, virtual_ips=addresses)
+
+    assert allowed_virtual_ips(etree.fromstring(nic_filter_xml("nic", port, None))) == addresses

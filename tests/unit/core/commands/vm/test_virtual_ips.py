@@ -2,12 +2,19 @@
 
 from __future__ import annotations
 
+from types import SimpleNamespace
+
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.recovered_nics import NicRecovery
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
+from controlplane.services.spec.replaced_nics import with_inherited_groups
 from controlplane.services.spec.vm_copies import copied_spec
-from tests.worlds.api.world import new_vm
+from shared.derived.quotas import amounts_of
+from shared.model import NicSpec
+from shared.records.networks import Network
+from tests.worlds.api.world import SYSTEM, new_vm
 from tests.worlds.features.routing_api_world import RoutingApiWorld
 
 VIP = "10.0.4.150"
@@ -34,9 +41,11 @@ async def test_address_belongs_to_one_tenant_until_its_last_nic_gives_it_up(worl
     assert (await world.create("c", "prod", by="blue")).ports[0].address == "10.0.4.151/24"
     assert (await world.call("GET vms/a/nics"))["items"][0]["virtual_ips"] == [VIP]
     assert copied_spec(world.vm("a"), (), keep_addresses=True).nics[0].virtual_ips == ()
-    for nic, fault in (({"address": VIP}, "address"), (wanting(VIP), "virtual_ips/0")):
-        body = new_vm("d", nics=[{"network": "prod", **nic}])
-        assert [*await world.faults("POST vms", body, by="blue")] == [f"/spec/nics/0/{fault}"]
+    nic = {"network": "prod", **wanting(VIP)}
+    for request, body in (("POST vms", new_vm("d", nics=[nic])), ("POST vms/c/nics", nic)):
+        assert "of another tenant" in await world.conflict(request, body, by="blue")
+    faults = await world.faults("POST vms/c/nics", nic | {"address": VIP}, by="blue")
+    assert [*faults] == ["/address", "/virtual_ips/0"]
 
     for giving_up in (("PATCH vms/a/nics/prod", wanting()), ("DELETE vms/b/nics/prod",)):
         refusal = await world.conflict("PATCH vms/c/nics/prod", wanting(VIP), by="blue")
@@ -96,6 +105,54 @@ async def test_virtual_ips_count_as_addresses_in_the_quota(world) -> None:
     await world.call("PATCH tenants/red", {"quota": {"addresses": 3}}, by="default")
     await world.call("PATCH vms/a/nics/prod", wanting(VIP))
     assert "addresses" in await world.conflict("PATCH vms/b/nics/prod", wanting("10.0.4.151"))
+    vm = world.vm("a")
+    leaving = replace(vm.ports[0], virtual_ips=(), leaving_ips=(VIP,))
+    assert amounts_of(replace(vm, ports=(leaving,))) == amounts_of(vm)
+
+
+async def test_network_that_is_not_shared_reveals_and_reserves_nothing(world) -> None:
+    await world.call("PATCH vms/a/nics/prod", wanting(VIP, "10.0.4.151"))
+    await world.call("PUT shares/network/prod", {"tenants": ["blue"]}, by="default")
+    answers = []
+    for name in ("prod", "none"):
+        nic = {"network": name, **wanting("10.0.4.149", "10.9.9.9")}
+        answers.append(str(await world.faults("POST vms/b/nics", nic)).replace(name, ""))
+    assert "10.0.4" not in answers[0]
+    assert all("has no subnet" in answer for answer in answers)
+    assert "no longer shared" in str(await world.faults("PATCH vms/b/nics/prod", wanting(VIP)))
+    await world.call("PATCH vms/a/nics/prod", wanting(VIP))
+
+
+async def test_address_of_a_released_guest_is_only_for_a_tenant_that_still_has_it(world) -> None:
+    await world.call("PATCH vms/a/nics/prod", wanting(VIP))
+    network = replace(world.state.named(Network, "prod"), kept=(VIP, "10.0.4.151"))
+    world.state.put(network, world.state.revision)
+    assert "released" in await world.conflict("PATCH vms/b/nics/prod", wanting("10.0.4.151"))
+    await world.call("PATCH vms/b/nics/prod", wanting(VIP))
+
+
+@pytest.mark.parametrize("prevails", [False, True], ids=["recovered", "running"])
+async def test_restored_guest_with_the_address_is_an_obstacle_or_loses_it(world, prevails) -> None:
+    await world.call("PATCH vms/a/nics/prod", wanting(VIP))
+    world.run((await world.create("old", "prod", power="running")).id, world.node_id)
+    await world.call("PATCH vms/old/nics/prod", wanting(VIP))
+    late, obstacles = await world.create("late", "prod", by="blue"), []
+    port = replace(late.ports[0], virtual_ips=(VIP,))
+
+    def decide(transaction) -> None:
+        recovery = NicRecovery(transaction, SYSTEM, obstacles, [])
+        assert recovery.with_virtual_ips(late, port, prevails=prevails) == port
+
+    world.apply(SimpleNamespace(decide=decide))
+
+    assert bool(obstacles) is bool(world.vm("old").ports[0].virtual_ips) is not prevails
+
+
+def test_nic_inherits_the_virtual_ips_of_a_template_only_in_the_same_network() -> None:
+    template = (NicSpec(network="prod", virtual_ips=(VIP,)),)
+    for network, own, expected in (("prod", (), (VIP,)), ("prod", ("a",), ("a",)), ("b", (), ())):
+        (nic,) = with_inherited_groups((NicSpec(network=network, virtual_ips=own),), template)
+        assert nic.virtual_ips == expected
 
 
 async def test_new_fields_and_protocols_wait_for_the_upgrade(world) -> None:

@@ -37,6 +37,7 @@ async def test_invalid_trunk_is_refused_with_all_its_faults(world: OvnApiWorld) 
     malformed = ("", "0", "4095", "1-4095", "39-30", "20,", "-5", "1-2-3", "20, 30", "all", "٢")
     for change, pointers in (
         *(({"trunk": trunk}, {"/trunk"}) for trunk in malformed),
+        ({"trunk": "20,1-3"}, {"/trunk"}),
         ({"bridge": None}, {"/trunk"}),
         ({"nat": True}, {"/bridge"}),
         ({"guarded": True, "vlan": 7, "dhcp6": True}, {"/guarded", "/vlan", "/dhcp6"}),
@@ -69,12 +70,12 @@ async def test_administrator_alone_sees_the_networks_in_its_vlans(world: OvnApiW
     await world.bridged("beside", vlan=40)
     await world.bridged("elsewhere", bridge="br1", vlan=20)
     await world.bridged("untagged")
-    await world.bridged("twin", trunk="1-20", guarded=False)
+    await world.bridged("twin", trunk="2-20", guarded=False)
     await world.call("PUT shares/network/fw", {"tenants": ["red"]}, by=ADMIN)
 
     for name, by, reached in (
         ("fw", ADMIN, ["blues", "twin", "wan"]),
-        ("twin", ADMIN, ["blues", "fw", "untagged"]),
+        ("twin", ADMIN, ["blues", "fw"]),
         ("blues", ADMIN, []),
         ("fw", "red", []),
     ):

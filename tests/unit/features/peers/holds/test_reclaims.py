@@ -19,7 +19,7 @@ from shared.records.network.routers import FloatingIp, Router
 from shared.records.networks import Network
 from shared.records.peering.peers import Decision
 from tests.worlds.commands.disks import attach, made, make_volume, volume
-from tests.worlds.commands.transit import LAN, reclaim
+from tests.worlds.commands.transit import LAN, Automatic, reclaim
 from tests.worlds.core.world import BORN, USER
 
 
@@ -128,6 +128,21 @@ def test_reclaim_after_the_returned_vm_was_deleted_takes_what_is_free(world, old
 
     ports = (replace(old.ports[0], address="10.0.0.11/24"),)
     assert identity(world.vm(old.id)) == ("web-1-old", old.domain_uuid, ports)
+
+
+def test_reclaim_keeps_virtual_ips_apart_from_a_new_address_and_names_lost_ones(world, old):
+    world.apply(world.discard(new_id := world.held(old)))
+    world.removed(new_id)
+    world.create("other", nics=(LAN,))
+    vm, port = world.vm(old.id), replace(old.ports[0], virtual_ips=("10.0.0.11", "10.9.9.9"))
+    given_up = replace(vm.transit.given_up, ports=(port,))
+    world.put(replace(vm, transit=replace(vm.transit, given_up=given_up)))
+
+    world.apply(Automatic(GiveBack(vm_id=old.id)))
+
+    (port,) = world.vm(old.id).ports
+    assert (port.address, port.virtual_ips) == ("10.0.0.12/24", ("10.0.0.11",))
+    assert "10.9.9.9 is no longer free" in str(list(world.state.history.values()))
 
 
 def test_returned_vm_gets_the_floating_ip_of_the_old_one(world):

@@ -185,17 +185,30 @@ async def test_an_address_stays_or_has_a_warning(
     assert rome.vm().spec.nics[0].link == link
 
 
-@pytest.mark.parametrize("is_taken", [False, True])
-async def test_a_virtual_ip_stays_or_has_a_warning(clusters, is_taken):
+async def test_a_new_address_is_not_the_virtual_ip(clusters):
+    berlin, rome = clusters
+    await berlin.guest(nics=[{"network": "prod", "address": ADDRESS, "virtual_ips": ["10.0.4.2"]}])
+    await rome.call("POST networks", PROD)
+    await rome.guest("other")
+
+    (nic,) = (await rome.plan())["spec"]["nics"]
+
+    assert (nic["address"], nic["virtual_ips"]) == ("10.0.4.3", ["10.0.4.2"])
+
+
+@pytest.mark.parametrize(("is_taken", "guarded"), [(False, False), (True, True), (True, False)])
+async def test_a_virtual_ip_stays_or_has_a_warning(clusters, is_taken, guarded):
     berlin, rome = clusters
     await berlin.guest(nics=[{"network": "prod", "virtual_ips": ["10.0.4.150"]}])
-    await rome.call("POST networks", PROD)
+    await rome.call("POST networks", PROD | {"guarded": guarded})
     if is_taken:
         await rome.guest("other", nics=[{"network": "prod", "address": "10.0.4.150"}])
 
     plan, _ = await rome.plan(), await rome.call(MIGRATE, WEB)
 
-    assert codes(plan["coded_warnings"]) == ["virtual_ip_lost"] * is_taken
+    is_down = is_taken and not guarded
+    assert codes(plan["coded_warnings"]) == ["link_down"] * is_down + ["virtual_ip_lost"] * is_taken
+    assert (rome.vm().spec.nics[0].link == "down") is is_down
     assert rome.vm().ports[0].virtual_ips == ("10.0.4.150",) * (not is_taken)
 
 

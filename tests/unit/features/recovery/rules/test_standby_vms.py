@@ -23,6 +23,7 @@ from controlplane.commands.vm.vms import ActOnVm, DeleteVm
 from controlplane.features.recovery.commands.members import LeavePlan
 from controlplane.features.recovery.commands.moves import CancelMove, has_lost_node
 from controlplane.features.recovery.services.fit import choose_node, unfit
+from controlplane.features.recovery.services.status import _warnings
 from controlplane.features.schedules.commands.steps import selects
 from controlplane.features.standbys.sagas.jobs import pools_of
 from controlplane.features.standbys.services.pending import pending_actions
@@ -66,6 +67,14 @@ async def test_vms_that_fit_alone_are_unfit_together(world):
     second = world.replicated("web", memory_mib=10_000).vm
 
     assert "n1 cannot start it" in (await unfit(world, PLAN.id)).pop(second.id)
+
+
+def test_status_has_the_warnings_about_the_addresses_of_a_standby_vm(world):
+    world.replicated()
+
+    world.apply(world.follow(warnings=("it loses an address",)))
+
+    assert "web: it loses an address" in _warnings(world.state, PLAN, [world.member("web")])
 
 
 def test_standby_vm_grows_only_into_free_space(world):
