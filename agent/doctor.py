@@ -269,16 +269,20 @@ def swtpm(search_path: str | None = None) -> Finding:
     return well("TPM", "swtpm is installed")
 
 
-def migration_network(address: str) -> Finding:
-    """Check that the node has its migration address."""
+def migration_network(address: str, devices: Path = Path("/sys/class/net")) -> Finding:
+    """Check that the node has its migration address, on an interface with a link."""
     subject = "migration network"
     try:
         device = device_with(ipaddress.ip_address(address))
+        state = device and (devices / device / "operstate").read_text().strip()
     except OSError as error:
-        return unchecked(subject, f"the addresses cannot be read: {error}", "try again")
+        return unchecked(subject, f"the interfaces cannot be read: {error}", "try again")
     if device is None:
         remedy = "bring its interface up, or correct agent_migration_address"
         return failed(subject, f"no interface has the address {address}", remedy)
+    if state not in ("up", "unknown"):  # Some drivers report no state while they are up.
+        remedy = "bring it up, and check its cable and switch port"
+        return failed(subject, f"{device}, which has {address}, is down or has no carrier", remedy)
     return well(subject, f"{address} is on {device}")
 
 

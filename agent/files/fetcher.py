@@ -25,7 +25,7 @@ from shared.errors import (
 )
 from shared.journals.migration import CopyFigures
 from shared.messages.file_orders import FetchFiles
-from shared.messages.queries import MigrationNetworkDown, PathTest
+from shared.messages.queries import MigrationNetworkDown, MigrationPath, PathTest
 from shared.parts.attachments import PoolFile
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -141,6 +141,9 @@ class FileFetcher:
                 return
             except CopyOutdated as error:
                 fault, is_outdated, goes_on = error, True, retries.may_restart()
+            except MigrationNetworkDown as error:
+                fault = error
+                goes_on = self.can_resume(work) and retries.may_continue(can_resume=True)
             except (HypervisorUnavailable, Unavailable) as error:
                 fault, goes_on = error, retries.may_continue(can_resume=self.can_resume(work))
             except NovacronError as error:
@@ -178,14 +181,25 @@ class FileFetcher:
             await self._disks.flush()
 
     async def _attempt_on_path(self, fetch: FileFetch, name: str) -> None:
-        """Make an attempt. Raises MigrationNetworkDown, after which no other would succeed."""
-        path = None if fetch.order.offer is None else fetch.order.offer.path
+        """Make an attempt. Raises MigrationNetworkDown if it has failed for that reason."""
+        path, before = self._path_of(fetch.order), fetch.bytes_done
         await require_path(self._relays, path, PathTest.ROUTE)
         try:
             await self._attempt(fetch, name)
         except (HypervisorUnavailable, Unavailable):
-            await require_path(self._relays, path, PathTest.MTU)
+            # TCP also works between nodes with different MTUs.
+            test = PathTest.MTU if fetch.bytes_done == before else PathTest.CONNECTION
+            await require_path(self._relays, path, test)
             raise
+
+    def _path_of(self, order: FetchFiles) -> MigrationPath | None:
+        """Return the path of an order's files; none if this node reads them all from Ceph."""
+        offer, direct = order.offer, self._direct
+        if offer is None or offer.path is None:
+            return None
+        if offer.direct and direct and all(direct.is_in_ceph(f.original) for f in order.files):
+            return None
+        return offer.path
 
     async def _attempt(self, fetch: FileFetch, name: str) -> None:
         await self._markers.check_new_disks(file.copy.pool for file in fetch.order.files)

@@ -31,8 +31,12 @@ log = logging.getLogger(__name__)
 POLL_PERIOD_S = 0.5
 # After this long without a byte, the migration network is checked. TCP would wait for minutes.
 PATH_PERIOD_S = 5.0
-# TCP also works between nodes with different MTUs, so a slow start is not blamed on that.
+# TCP also works between nodes with different MTUs, so a short stall is not blamed on that.
 STALLS_BEFORE_MTU = 4
+# Before the first byte, a slow preparation looks like a TLS handshake whose packets are too large.
+STALLS_BEFORE_MTU_AT_START = 60
+# An abort that takes more polls is waiting for its disk copies, for as long as TCP does.
+ABORT_POLLS = 20
 _TLS_REMEDY = (
     ". Migrate it while it is stopped or less busy, or set migrations.connections. If it has 8 GiB "
     "or more, upgrade the destination's agent, or see its log"
@@ -112,20 +116,24 @@ async def _watch_path(
     before = stalls = 0
     while True:
         await asyncio.sleep(PATH_PERIOD_S)
-        with contextlib.suppress(NovacronError):
+        try:
             transfer = await hypervisor.transfer(desired.domain_name)
-            if transfer is not None and transfer.bytes_done != before:
-                before, stalls = transfer.bytes_done, 0
-                continue
-            stalls += 1
-            test = PathTest.MTU if stalls >= STALLS_BEFORE_MTU else PathTest.CONNECTION
-            if await _note_path_fault(job, relays, path, test):
-                try:  # First, since QEMU would wait for the dead connections during the abort.
-                    await hypervisor.close_migration_disks(
-                        desired.domain_name, order.source_generation
-                    )
-                finally:
-                    job.cancel_requested = True
+        except NovacronError:
+            # QEMU does not answer while it is blocked at the switchover. An abort would reach it
+            # only after it has failed, or has got through, so only the reason is recorded.
+            await _note_path_fault(job, relays, path, PathTest.CONNECTION)
+            continue
+        if transfer is not None and transfer.bytes_done != before:
+            before, stalls = transfer.bytes_done, 0
+            continue
+        stalls = 0 if transfer is None else stalls + 1
+        is_long = stalls >= (STALLS_BEFORE_MTU if before else STALLS_BEFORE_MTU_AT_START)
+        test = PathTest.MTU if is_long else PathTest.CONNECTION
+        if await _note_path_fault(job, relays, path, test):
+            # First, since QEMU would wait for the dead connections during the abort.
+            with contextlib.suppress(NovacronError):
+                await hypervisor.close_migration_disks(desired.domain_name, order.source_generation)
+            job.cancel_requested = True
 
 
 async def _note_path_fault(
@@ -187,14 +195,22 @@ async def _watch(
         began_s=loop.time(),
         may_rekey=target is None or (target.tls and target.layout.tls_policy is None),
     )
+    abort_polls = 0
     while True:
         await asyncio.sleep(POLL_PERIOD_S)
+        abort_polls += job.cancel_requested
+        # Disk copies are closed only without a transfer, or after libvirt has accepted the abort.
+        # It ends them before QEMU sends the guest's last state, so then that is either never sent,
+        # or no copy is left.
+        is_stuck = bool(order.copied) and abort_polls > ABORT_POLLS
         try:
             transfer = await hypervisor.transfer(name)
             # libvirt reports no transfer once it has cancelled one by itself.
             if order.connections > 1 and (transfer is None or job.cancel_requested):
                 await hypervisor.close_cancelled_migration(name, generation)
             if transfer is None:
+                if is_stuck:
+                    await hypervisor.close_migration_disks(name, generation)
                 continue
             progress(_progress_of(order, transfer))
             job.throttle_percent = max(job.throttle_percent, transfer.throttle_percent)
@@ -209,6 +225,8 @@ async def _watch(
                 job.cancel_requested = True
             if job.cancel_requested:
                 await hypervisor.abort_migration(name, generation)
+                if is_stuck:
+                    await hypervisor.close_migration_disks(name, generation)
             elif convergence.downtime_ms != job.allowed_ms:
                 job.allowed_ms = convergence.downtime_ms
                 await hypervisor.set_max_downtime(name, generation, job.allowed_ms)

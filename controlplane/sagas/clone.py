@@ -45,6 +45,7 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.file_jobs import REBOOT_LIMIT, copy_files, note_if_uncompressed, order_files
 from controlplane.sagas.migration_choice import require_network
+from controlplane.sagas.preflight import clone_uses_network
 from controlplane.sagas.vault_jobs import poll_again
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import UEFI_READ_WITHIN, tie_by_uefi
@@ -78,8 +79,10 @@ async def _place(context: StepContext) -> Outcome:
         node = context.state.nodes[clone.status.node].record
         if why := "; ".join(image_faults(clone, _original(context), node.shared_pools)):
             raise StepFailed(problem("unschedulable", why))
-        if source := _original(context).status.node:
-            await require_network(context, source, node.id)
+        original = _original(context)
+        source = context.state.find(Node, original.status.node or "")
+        if source and clone_uses_network(context.state, original, clone, source, node):
+            await require_network(context, source.id, node.id)
         return Done(placed)
     if context.is_over_limit(PLACE_LIMIT) or (named and named not in context.state.nodes):
         known = condition(clone, PLACED)

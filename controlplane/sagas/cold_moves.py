@@ -52,7 +52,7 @@ async def move_cold(context: StepContext) -> Outcome:
         )
     if why := reason_to_stay(vm, source, context.parts.clock.now()):
         raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot leave its node: {why}"))
-    chosen = await choose_cold(context, vm, source, journal.requested)
+    chosen = (await cold_choices(context, vm, source, journal.requested))[0]
     try:
         blockers = await _blockers(context, vm, chosen)
     except (NodeUnreachable, Overloaded) as error:
@@ -64,8 +64,8 @@ async def move_cold(context: StepContext) -> Outcome:
     return Done(_rebound(context, vm.id, source.id, chosen))
 
 
-async def choose_cold(context: StepContext, vm: Vm, source: Node, wanted: str | None) -> str:
-    """Return the best node, or the one that was asked for. Raises StepFailed if none fits."""
+async def cold_choices(context: StepContext, vm: Vm, source: Node, wanted: str | None) -> list[str]:
+    """Return the nodes that fit, best first, or the one asked for. Raises StepFailed for none."""
     snapshot, rules = context.parts.capacity.current().without(vm), PlacementRules(context.state)
     request = cold_request(vm, source)
     decision = await context.parts.offload(lambda: plan(snapshot, rules.applied(vm, request)))
@@ -76,11 +76,11 @@ async def choose_cold(context: StepContext, vm: Vm, source: Node, wanted: str | 
     candidates = await with_copy_space(
         context.nodes.ask, context.operation.id, snapshot, vm, candidates
     )
-    best = next((candidate.node for candidate in candidates if candidate.fits), None)
-    if best is None:
+    fitting = [candidate.node for candidate in candidates if candidate.fits]
+    if not fitting:
         errors = tuple(_reasons(candidates))
         raise StepFailed(problem("unschedulable", f"no node can run {vm.name!r}", errors))
-    return best
+    return fitting
 
 
 def _reasons(candidates: list[Candidate]) -> list[FieldError]:

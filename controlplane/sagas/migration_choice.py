@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+from collections.abc import Callable
 from datetime import timedelta
 from itertools import compress
 
@@ -48,6 +50,8 @@ from shared.records.pools import Pool
 ACKNOWLEDGEMENT_LIMIT = timedelta(minutes=1)
 # An idle helper of a backup notices within seconds that a VM needs its memory.
 HELPERS_LIMIT = timedelta(seconds=20)
+# Finding a path down takes 7 s, and all are down if the source's link is.
+PATHS_AT_ONCE = 8
 
 
 async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | Waits | Writes:
@@ -64,28 +68,62 @@ async def choose(context: StepContext, vm: Vm, claim: MigrationClaim) -> str | W
     candidates = await with_copy_space(
         context.nodes.ask, context.operation.id, snapshot, vm, candidates
     )
-    fitting = [candidate for candidate in candidates if candidate.fits]
+    fitting = [candidate.node for candidate in candidates if candidate.fits]
     if not fitting:
         return yield_queue_position(context, await no_destination(context, vm, candidates))
     copies_on = copy_nodes(context.state.standby_series_of(vm.id))
-    fitting = [candidate for candidate in fitting if candidate.node not in copies_on] or fitting
-    if wanted is None and (preferred := await _preferred(context, vm, copies_on)):
+    preferred = set() if wanted else await _preferred(context, vm, copies_on)
+
+    def pick(nodes: list[str]) -> str | Waits | Writes:
+        nodes = [node for node in nodes if node not in copies_on] or nodes
         # It waits for a slot of these, since it would have to leave any other node again.
-        fitting = [candidate for candidate in fitting if candidate.node in preferred] or fitting
-    if claim.destination is None:
-        return first_free(context, (candidate.node for candidate in fitting))
+        nodes = [node for node in nodes if node in preferred] or nodes
+        if claim.destination is None:
+            return first_free(context, nodes)
+        return _first_with_slot(context, claim, nodes)
+
+    return pick(fitting) if wanted else await pick_on_network(context, claim.source, fitting, pick)
+
+
+async def pick_on_network(
+    context: StepContext,
+    source_id: str,
+    nodes: list[str],
+    pick: Callable[[list[str]], str | Waits | Writes],
+) -> str | Waits | Writes:
+    """Pick among the nodes again while the migration network to the picked one is down.
+
+    Raises StepFailed when none is left.
+    """
+
+    async def fault_of(node_id: str) -> NovacronError | None:
+        query_id, source = f"{context.operation.id}-{node_id}", node_of(context, source_id)
+        destination = node_of(context, node_id)
+        return await path_fault(context.nodes.ask, query_id, context.state, source, destination)
+
+    while isinstance(chosen := pick(nodes), str) and (down := await fault_of(chosen)):
+        others = [node for node in nodes if node != chosen]
+        faults = await asyncio.gather(*map(fault_of, others[:PATHS_AT_ONCE]))
+        unreachable = set(compress(others, faults))
+        nodes = [node for node in others if node not in unreachable]
+        if not nodes:
+            raise StepFailed(problem(down.code, str(down)))
+    return chosen
+
+
+def _first_with_slot(context: StepContext, claim: MigrationClaim, nodes: list[str]) -> str | Waits:
     others = [each for each in _claims(context) if each.operation != context.operation.id]
     full = ""
-    for candidate in fitting:
+    for node in nodes:
         full = no_slot(
             others,
             claim.source,
-            candidate.node,
+            node,
             context.parts.limits,
             lambda node_id: node_of(context, node_id).unreachable_since is None,
         )
         if not full:
-            return candidate.node
+            return node
     return Waits(full)
 
 

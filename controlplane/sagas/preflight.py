@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable
 from msgspec.structs import replace
 
 from controlplane.commands.network.migration_paths import migration_path
-from controlplane.commands.upgrade import KnowsCluster
+from controlplane.commands.upgrade import KnowsCluster, is_direct_copy
 from controlplane.scheduler.moves import copied_disks, runs_under
 from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
@@ -74,6 +74,17 @@ async def path_fault(
     """Return the error for a copy whose migration network is known to be down."""
     check = await check_path(ask, query_id, records, source, destination, PathTest.CONNECTION)
     return MigrationNetworkDown.because(check.fault) if check.fault else None
+
+
+def clone_uses_network(
+    records: KnowsCluster, original: Vm, clone: Vm, source: Node, destination: Node
+) -> bool:
+    """Return whether files pass between the nodes: a direct copy reads Ceph's files from Ceph."""
+    assert clone.status.backup is not None, "it is being cloned"
+    cloned = {disk.name for disk in clone.spec.disks}
+    pools = {disk.pool for disk in original.spec.disks if disk.name in cloned}
+    is_in_ceph = pools.issubset(clone.status.backup.source_pools)
+    return not (is_in_ceph and is_direct_copy(records, (source, destination)))
 
 
 async def arrival_blockers(

@@ -25,7 +25,7 @@ from controlplane.commands.vm.stopped_moves import (
     journals_of,
     why_superseded,
 )
-from controlplane.sagas.cold_moves import choose_cold
+from controlplane.sagas.cold_moves import cold_choices
 from controlplane.sagas.context import (
     Act,
     Done,
@@ -38,7 +38,7 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.file_jobs import REBOOT_LIMIT, copy_files, note_if_uncompressed, order_files
-from controlplane.sagas.migration_choice import require_network
+from controlplane.sagas.migration_choice import pick_on_network
 from controlplane.sagas.migration_losses import node_lost
 from controlplane.sagas.migration_queue import await_slot, first_free, yield_queue_position
 from controlplane.sagas.preflight import stopped_blockers, stopped_vm_files
@@ -118,19 +118,20 @@ async def _admit(context: StepContext, vm: Vm) -> Outcome:
     if (waits := await_slot(context)) is not None:
         return waits
     try:
-        chosen = _node(context, await choose_cold(context, vm, source, journal.requested))
+        nodes = await cold_choices(context, vm, source, journal.requested)
     except StepFailed:
         if unconnected := context.unconnected():
             return yield_queue_position(context, Waits(f"{unconnected} may still connect"))
         raise
-    free = first_free(context, (chosen.id,))
+    free = await pick_on_network(
+        context, source.id, nodes, lambda left: first_free(context, left[:1])
+    )
     if not isinstance(free, str):
         return await poll_again(free.why) if isinstance(free, Waits) else free
-    ask, query_id = context.nodes.ask, context.operation.id
+    ask, query_id, chosen = context.nodes.ask, context.operation.id, _node(context, free)
     found, blockers = await stopped_blockers(ask, query_id, vm, source, chosen, for_move=True)
     if blockers:
         raise StepFailed(problem("migration_blocked", f"{vm.name!r} cannot migrate", blockers))
-    await require_network(context, source.id, chosen.id)
     parts = context.parts
     return Done(begin_copy(chosen.id, found, parts.capacity.check_cold, parts.limits))
 

@@ -41,7 +41,8 @@ class CheckState(OpenEnum):
 
 class SelftestCheck(Struct, frozen=True, kw_only=True, gc=False):
     """``destination`` names the pool, node or backup target that the check uses. ``operation`` is
-    the id of the operation that it has started. ``detail`` says why it failed or was skipped.
+    the id of the operation that it has started. ``detail`` says why it failed or was skipped,
+    or what a passed one has left unchecked.
     """
 
     kind: CheckKind

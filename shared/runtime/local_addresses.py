@@ -5,16 +5,18 @@ Every function blocks, for less than a millisecond on an ordinary machine.
 
 from __future__ import annotations
 
+import contextlib
 import ipaddress
 import socket
 import struct
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 _MESSAGE, _ADDRESS, _ATTRIBUTE = map(struct.Struct, ("IHHII", "BBBBI", "HH"))
 _RTM_NEWADDR, _RTM_GETADDR = 20, 22
 _DUMP_REQUEST = 0x301
 _DONE = 3
 _DUMP_INTERRUPTED = 0x10
+_DUMP_RETRIES = 3
 _IFA_ADDRESS, _IFA_LOCAL = 1, 2
 # IFA_F_TEMPORARY and IFA_F_DADFAILED: one is replaced daily, the other belongs to another machine.
 _IPV6_SKIPPED = 0x01 | 0x08
@@ -45,7 +47,7 @@ def device_with(address: IpAddress) -> str | None:
 
 
 def _sorted(
-    listed: Iterator[tuple[IpAddress, int]], skipped_prefixes: tuple[str, ...]
+    listed: Iterable[tuple[IpAddress, int]], skipped_prefixes: tuple[str, ...]
 ) -> tuple[str, ...]:
     found = {
         address
@@ -55,8 +57,15 @@ def _sorted(
     return tuple(map(str, sorted(found, key=int)))
 
 
-def _list_addresses(family: int, skipped_flags: int = 0) -> Iterator[tuple[IpAddress, int]]:
-    """Yield each address with its device's index. Raises OSError if some may be missing."""
+def _list_addresses(family: int, skipped_flags: int = 0) -> list[tuple[IpAddress, int]]:
+    """Return each address with its device's index. Raises OSError if some may be missing."""
+    for _ in range(_DUMP_RETRIES):
+        with contextlib.suppress(InterruptedError):
+            return list(_dump(family, skipped_flags))
+    return list(_dump(family, skipped_flags))
+
+
+def _dump(family: int, skipped_flags: int) -> Iterator[tuple[IpAddress, int]]:
     with socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, socket.NETLINK_ROUTE) as kernel:
         kernel.settimeout(_NETLINK_LIMIT_S)
         head = _MESSAGE.pack(_MESSAGE.size + _ADDRESS.size, _RTM_GETADDR, _DUMP_REQUEST, 1, 0)
@@ -65,7 +74,9 @@ def _list_addresses(family: int, skipped_flags: int = 0) -> Iterator[tuple[IpAdd
             data = kernel.recv(65536)
             while data:
                 size, kind, flags, _, _ = _MESSAGE.unpack_from(data)
-                if flags & _DUMP_INTERRUPTED or kind not in (_RTM_NEWADDR, _DONE):
+                if flags & _DUMP_INTERRUPTED:
+                    raise InterruptedError("the addresses changed while the kernel listed them")
+                if kind not in (_RTM_NEWADDR, _DONE):
                     raise OSError("the kernel has not listed all addresses")
                 if kind == _DONE:
                     return

@@ -66,7 +66,7 @@ class FactsReader:
     def __init__(self, settings: LibvirtSettings) -> None:
         self._settings = settings
         self._known: tuple[bytes, _Machine] | None = None
-        self._addresses: tuple[tuple[str, ...], tuple[str, ...]] = ((), ())
+        self._addresses: list[tuple[str, ...]] = [(), ()]
         self._limits = LimitSupport(settings.cgroup_dir, settings.kernel_configs)
 
     def read(
@@ -117,16 +117,16 @@ class FactsReader:
             ksm=uses_ksm(settings.ksm_dir),
         )
 
-    def _read_addresses(self) -> tuple[tuple[str, ...], tuple[str, ...]]:
+    def _read_addresses(self) -> list[tuple[str, ...]]:
         """Return the machine's IPv4 and IPv6 addresses, or the last known ones.
 
         The bridges of NAT networks are left out, since they come and go with VMs.
         """
-        try:
-            skipped = (NAT_BRIDGE,)
-            self._addresses = local_ipv4_addresses(skipped), local_ipv6_addresses(skipped)
-        except OSError as error:
-            log.warning("the node's addresses cannot be read: %s", error)
+        for family, read in enumerate((local_ipv4_addresses, local_ipv6_addresses)):
+            try:
+                self._addresses[family] = read((NAT_BRIDGE,))
+            except OSError as error:
+                log.warning("some of the node's addresses cannot be read: %s", error)
         return self._addresses
 
     def _machine(

@@ -199,6 +199,8 @@ def _print_cases(output: Output, cases: Sequence[CaseView], *, is_plan: bool = F
             if check.state == "failed":
                 lines += ["", f"FAILED: {_title(check)} on {_place(case)}"]
                 lines += [f"  cause:  {check.detail} ({check.code})", f"  remedy: {check.remedy}"]
+            elif check.state == "passed" and check.detail:
+                lines += ["", f"Note on {_title(check)} on {_place(case)}: {check.detail}"]
             elif check.state == "skipped":
                 kinds, places = skipped[check.detail]
                 kinds[check.kind] = places[_place(case)] = None

@@ -119,7 +119,9 @@ def author_of(run: Operation) -> Author:
     return Author(run.by, trace=run.trace)
 
 
-def start_check(current: CurrentCheck, command: Command[str], fits: NodeCheck) -> Effect:
+def start_check(
+    current: CurrentCheck, command: Command[str], fits: NodeCheck, detail: str = ""
+) -> Effect:
     """Start the operation of a check, and bind a new VM to the node of its case.
 
     Raises what the command raises, and StateConflict if the VM does not fit there.
@@ -138,7 +140,8 @@ def start_check(current: CurrentCheck, command: Command[str], fits: NodeCheck) -
             bind = BindVm(vm_id=child.target, node_id=node.id, by=author_of(run), check=fits)
             bind.decide(transaction)
             ids["vm" if current.check.kind is CheckKind.START else "restored_vm"] = child.target
-        return with_check(run, current, replace(current.check, operation=child.id), **ids)
+        started = replace(current.check, operation=child.id, detail=detail)
+        return with_check(run, current, started, **ids)
 
     return effect
 

@@ -28,8 +28,8 @@ class NewSelftest(Struct, frozen=True, kw_only=True):
 
 class CheckView(Struct, frozen=True, kw_only=True):
     """``destination`` names the pool, node or backup target that the check uses, and ``operation``
-    is the id of the operation that it has started. ``detail`` says why it failed or was skipped. A
-    failed check has a ``code`` and a ``remedy``.
+    is the id of the operation that it has started. ``detail`` says why it failed or was skipped,
+    or what a passed one has left unchecked. A failed check has a ``code`` and a ``remedy``.
     """
 
     kind: CheckKind

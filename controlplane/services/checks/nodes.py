@@ -50,6 +50,7 @@ def check_nodes(state: ClusterState, versions: Collection[str]) -> Iterator[Issu
         if len(nodes) > 1:
             yield from _copies(node)
             yield from _copy_path(node)
+    yield from _migration_addresses(nodes)
     if healthy:
         detail = f"{healthy} of {len(nodes)} {'is' if healthy == 1 else 'are'} ready"
         yield Issue(
@@ -178,6 +179,23 @@ def _copy_path(node: Node) -> Iterator[Issue]:
         why, remedy = f"it runs agent {version}", "upgrade it (playbook upgrade, --tags agent)"
     detail = f"copies disks through libvirt, which is slow and cannot resume or compress: {why}"
     yield _issue(node, FindingCode.NODE_COPIES_SLOWLY, detail, remedy)
+
+
+def _migration_addresses(nodes: Iterable[Node]) -> Iterator[Issue]:
+    """Yield the nodes that are not in the migration network, if others are."""
+    addresses = [
+        (node, node.inventory.migration.network_address)
+        for node in nodes
+        if node.inventory and node.inventory.migration
+    ]
+    if any(address for _, address in addresses):
+        detail = (
+            "has no migration address, although other nodes have one: its migrations, clones and "
+            "standbys use the ordinary network"
+        )
+        remedy = f"set agent_migration_address for {NAME}, and run the playbook site"
+        for node in (node for node, address in addresses if not address):
+            yield _issue(node, FindingCode.NODE_WITHOUT_MIGRATION_ADDRESS, detail, remedy)
 
 
 def _fencing(node: Node) -> Iterator[Issue]:

@@ -64,6 +64,7 @@ class FindingCode(enum.StrEnum):
     POOL_ACCESS_LOST = "pool_access_lost"
     POOL_WITHOUT_NODES = "pool_without_nodes"
     NODE_WITHOUT_MIGRATIONS = "node_without_migrations"
+    NODE_WITHOUT_MIGRATION_ADDRESS = "node_without_migration_address"
     NODE_COPIES_SLOWLY = "node_copies_slowly"
     QEMU_LOSES_WRITES = "qemu_loses_writes"
     AGENT_RELEASE = "agent_release"

@@ -20,13 +20,20 @@ from controlplane.commands.vm.snapshots import snapshot_of
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.crypto.seeds import values_in
 from controlplane.sagas.clone import CLONING
+from controlplane.sagas.preflight import clone_uses_network, path_fault
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.placement.plans import plan_view, planned_vm, with_network_note
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.schemas.plan_views import PlannedSpec, PlannedVm, PlanView, coded
+from controlplane.services.schemas.plan_views import (
+    PlannedSpec,
+    PlannedVm,
+    PlanView,
+    ReasonView,
+    coded,
+)
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize, find_node, find_vm, needs
@@ -49,7 +56,7 @@ from shared.derived.live_changes import without_leaving_nics
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import settings_hold
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
-from shared.model import Vm
+from shared.model import Node, Vm
 from shared.parts.live.changes import Link
 from shared.parts.spec_parts import MibPerS
 from shared.records.cloud_init import SealedSeed
@@ -150,7 +157,12 @@ async def plan_clone(
     clone = _checked(context, principal, reference, order)
     plan = await _planned_clone(context, principal, clone, order)
     source = find_node(context, clone.original.status.node or "").record
-    return plan_view(CLONE, (with_network_note(context, plan, source),), revision)
+    state, target = context.state, context.state.find(Node, plan.target or "")
+    if target and clone_uses_network(state, clone.original, clone.vm, source, target):
+        plan = with_network_note(context, plan, source)
+        if down := await path_fault(context.ask, principal.request_id, state, source, target):
+            plan = replace(plan, reasons=(ReasonView(code=down.code, message=str(down)),))
+    return plan_view(CLONE, (plan,), revision)
 
 
 def _checked(context: Context, principal: Principal, reference: str, order: CloneOrder) -> _Clone:

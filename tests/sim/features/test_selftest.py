@@ -8,12 +8,14 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
+from controlplane.features.selftest.sagas import steps
 from controlplane.features.selftest.schemas import CheckView, NewSelftest, SelftestView
 from controlplane.features.selftest.services.remedies import remedy_for
 from controlplane.features.selftest.services.selftests import get_selftest, start_selftest
@@ -23,6 +25,7 @@ from controlplane.services.schemas.requests import CordonOrder
 from controlplane.services.schemas.views import OperationView
 from shared.errors import StateConflict
 from shared.journals.selftests import CheckKind, CheckState, SelftestCase, SelftestCheck
+from shared.messages.queries import PathCheck
 from shared.model import OperationState
 from shared.records.backups import BackupSeries
 from shared.records.images import Image
@@ -175,6 +178,18 @@ def test_a_migration_that_loses_memory_fails_by_the_checksum(
         assert in_state(report, CheckState.SKIPPED) == {}
 
     play(story)
+
+
+def test_an_mtu_that_cannot_be_checked_does_not_skip_the_migration(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(steps, "check_path", AsyncMock(return_value=PathCheck(unchecked="no UDP")))
+
+    async def story(scene: Scene) -> None:
+        report = await scene.finish(await scene.begin())
+        assert in_state(report, CheckState.PASSED)["migrate"].endswith("not be checked: no UDP")
+
+    play(story, vault=False)
 
 
 def test_a_refused_start_fails_on_its_own_node_and_the_next_case_runs() -> None:

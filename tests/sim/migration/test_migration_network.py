@@ -7,6 +7,7 @@ from collections.abc import Awaitable, Callable
 import pytest
 from msgspec.structs import replace
 
+from agent.files import fetcher
 from agent.simulated.fabric import MIGRATION_SUFFIX
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.services.schemas.requests import MigrateOrder
@@ -14,12 +15,13 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.clones import CloneOrder, plan_clone
 from controlplane.services.vm.migrations import plan_migration
 from shared.derived.states import VmAction
-from shared.model import ObservedPower
+from shared.model import DiskSpec, ObservedPower
 from tests.sim import standby_bench
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.components.ceph import CEPH_POOL, add_ceph_pool
 from tests.sim.standby_bench import StandbyBench
 from tests.worlds.sim import clones
-from tests.worlds.sim.clones import NAME, end_of, node, other_node, succeeds, vm
+from tests.worlds.sim.clones import NAME, node, other_node, succeeds, vm
 
 DOWN = "migration_network_down"
 
@@ -58,8 +60,13 @@ async def clone(bench: Bench) -> OperationView:
 )
 @pytest.mark.parametrize("cut", ["never", "before", "during"])
 def test_copy_takes_the_migration_network_or_fails(
-    copy: Callable[[Bench], Awaitable[OperationView]], direct: bool, cut: str
+    copy: Callable[[Bench], Awaitable[OperationView]],
+    direct: bool,
+    cut: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setattr(fetcher, "RESUME_LIMIT_S", 15.0)
+
     async def story(bench: Bench) -> None:
         connect(bench)
         await clones.original(bench)
@@ -71,7 +78,7 @@ def test_copy_takes_the_migration_network_or_fails(
         if cut == "during":
             await bench.until(lambda: bool(networks(bench)))
             fabric.unplugged.add(home.name)
-        await end_of(bench, operation)
+        await bench.until(lambda: operation.id in bench.judge.replay.finished)
         await bench.settled()
         error = bench.judge.replay.finished[operation.id].error
         assert (error and error.code) == (None if cut == "never" else DOWN), error
@@ -110,6 +117,45 @@ def test_plans_say_when_the_ordinary_address_is_used(count: int, level: int, why
         assert networks(bench) == [False]
 
     run(story, schema_level=level)
+
+
+@pytest.mark.parametrize("copy", [live, stopped])
+@pytest.mark.parametrize("spared", [0, 1])
+def test_migration_skips_a_node_whose_link_is_down(
+    copy: Callable[[Bench], Awaitable[OperationView]], spared: int
+) -> None:
+    async def story(bench: Bench) -> None:
+        connect(bench, 3)
+        await clones.original(bench)
+        others = [name for name in bench.cluster.nodes if name != node(bench).name]
+        bench.cluster.fabric.unplugged.add(others[1 - spared])
+        await succeeds(bench, await copy(bench))
+        assert node(bench).name == others[spared]
+
+    run(story, nodes=3)
+
+
+@pytest.mark.parametrize(
+    ("pool", "direct", "codes"),
+    [("default", True, [DOWN]), (CEPH_POOL, False, [DOWN]), (CEPH_POOL, True, [])],
+)
+def test_clone_and_its_plan_need_the_network_only_if_files_cross_it(
+    pool: str, direct: bool, codes: list[str]
+) -> None:
+    async def story(bench: Bench) -> None:
+        connect(bench)
+        await bench.cluster.start()
+        await bench.cluster.until_ready()
+        await add_ceph_pool(bench.cluster)
+        await bench.make(disks=(DiskSpec(name="root", size_gib=1, pool=pool),))
+        bench.cluster.fabric.unplugged.add(node(bench).name)
+        order = CloneOrder(name="copy", destination=other_node(bench).name)
+        plan = await plan_clone(bench.cluster.context(), ADMIN, NAME, order)
+        assert [reason.code for reason in plan.vms[0].reasons] == codes
+        error = (await bench.ended(await clone(bench))).error
+        assert ([error.code] if error else []) == codes
+
+    run(story, direct_copies=direct)
 
 
 def test_standby_and_plan_report_a_network_that_is_down() -> None:

@@ -14,6 +14,7 @@ import pytest
 
 from controlplane.cli.core.client import path_of
 from sdk.views.node import NodeView
+from shared.relay.link import SILENCE_LIMIT_S
 from tests.lab import configs, etcd, power
 from tests.lab.cluster import Lab, LabPlan
 from tests.lab.commands import run
@@ -139,7 +140,8 @@ def test_every_copy_uses_only_the_migration_network(
     sent_mib, moving = net.sent_mib()[1], clone.migrate(mib_per_s=1)
     wait_until(lambda: net.sent_mib()[1] > sent_mib + 1, "the copy")
     with net.cut(vm.home):
-        assert cell.end_of(moving).error.code == DOWN
+        time.sleep(SILENCE_LIMIT_S + 20)  # so that its connection breaks, and the path is checked
+    succeeded(cell.end_of(moving))
     cell.switch_unit(vm.home, on=False)
     with only_on(net, "offline migration through libvirt"):
         succeeded(cell.end_of(clone.migrate()))

@@ -139,3 +139,16 @@ def test_check_nothing_as_a_user_who_may_not_read_the_agents_files(
     assert found is not None
     assert "could not be checked" in found.detail
     assert doctor.other_user(tmp_path / "none") is None, "nothing has been set up yet"
+
+
+@pytest.mark.parametrize(
+    ("state", "works"),
+    [("up", True), ("unknown", True), ("down", False), ("lowerlayerdown", False)],
+)
+def test_migration_interface_needs_a_link(
+    state: str, works: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(doctor, "device_with", lambda address: tmp_path.name)
+    (tmp_path / "operstate").write_text(f"{state}\n")
+    found = doctor.migration_network("192.0.2.1", tmp_path.parent)
+    assert found.verdict is (Verdict.OK if works else Verdict.FAILED)

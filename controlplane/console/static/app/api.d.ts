@@ -1673,8 +1673,8 @@ export type CheckState = "failed" | "passed" | "pending" | "skipped" | "unknown"
 
 /**
  * `destination` names the pool, node or backup target that the check uses, and `operation` is
- * the id of the operation that it has started. `detail` says why it failed or was skipped. A
- * failed check has a `code` and a `remedy`.
+ * the id of the operation that it has started. `detail` says why it failed or was skipped, or
+ * what a passed one has left unchecked. A failed check has a `code` and a `remedy`.
  */
 export interface CheckView {
   kind: CheckKind;
@@ -7746,7 +7746,8 @@ export interface SelftestCase {
 
 /**
  * `destination` names the pool, node or backup target that the check uses. `operation` is the id
- * of the operation that it has started. `detail` says why it failed or was skipped.
+ * of the operation that it has started. `detail` says why it failed or was skipped, or what a
+ * passed one has left unchecked.
  */
 export interface SelftestCheck {
   kind: CheckKind;

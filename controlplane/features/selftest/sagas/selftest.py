@@ -94,7 +94,7 @@ async def _run_checks(context: StepContext) -> Outcome:
     except CheckFailed as failed:
         return Writes(record_result(current, CheckState.FAILED, failed.code, str(failed)))
     if outcome is None:
-        return Writes(record_result(current, CheckState.PASSED))
+        return Writes(record_result(current, CheckState.PASSED, detail=current.check.detail))
     if isinstance(outcome, Waits) and elapsed > limit:
         detail = f"no result after {limit.total_seconds():.0f} s: {outcome.why}"
         return Writes(record_result(current, CheckState.FAILED, TIMED_OUT, detail))

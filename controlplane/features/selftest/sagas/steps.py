@@ -86,9 +86,10 @@ async def advance_check(context: StepContext, current: CurrentCheck) -> Waits | 
     if not check.operation and check.kind is not CheckKind.START:
         _check_requirements(case, check.kind)
     if not check.operation and check.kind is not CheckKind.CONSOLE:
+        unchecked = ""
         if check.kind is CheckKind.MIGRATE:
-            await _check_migration_network(context, case.node, check.destination)
-        return _start(context, current)
+            unchecked = await _check_migration_network(context, case.node, check.destination)
+        return _start(context, current, unchecked)
     child = context.state.find(Operation, check.operation)
     vm = context.state.find(Vm, case.restored_vm if check.kind is CheckKind.RESTORE else case.vm)
     if child is not None:
@@ -132,8 +133,12 @@ def _check_requirements(case: SelftestCase, kind: CheckKind) -> None:
             raise CheckSkipped(f"the check {check.kind.value} failed")
 
 
-async def _check_migration_network(context: StepContext, *names: str) -> None:
-    """Check both directions at their full MTU, which the small test guest may never use."""
+async def _check_migration_network(context: StepContext, *names: str) -> str:
+    """Check both directions at their full MTU, which the small test guest may never use.
+
+    Returns the check's detail if that could not be done.
+    """
+    why = ""
     one, other = (_node(context, name) for name in names)
     ask, query_id = context.nodes.ask, context.operation.id
     for source, destination in ((one, other), (other, one)):
@@ -141,11 +146,11 @@ async def _check_migration_network(context: StepContext, *names: str) -> None:
         subject = f"the migration network from {source.name} to {destination.name}"
         if found.fault:
             raise CheckFailed(MigrationNetworkDown.code, f"{subject}: {found.fault}")
-        if found.unchecked:
-            raise CheckSkipped(f"{subject} could not be checked: {found.unchecked}")
+        why = why or found.unchecked
+    return why and f"the migration network's MTU could not be checked: {why}"
 
 
-def _start(context: StepContext, current: CurrentCheck) -> Waits | Writes:
+def _start(context: StepContext, current: CurrentCheck, detail: str) -> Waits | Writes:
     case, kind = current.case, current.check.kind
     creates_vm = kind in (CheckKind.START, CheckKind.RESTORE)
     if creates_vm:
@@ -156,7 +161,7 @@ def _start(context: StepContext, current: CurrentCheck) -> Waits | Writes:
         vm = _require_on(context, context.state.find(Vm, case.vm), case.node)
         if kind in (CheckKind.MOVE_DISK, CheckKind.MOVE_BACK):
             _check_space(context, vm, current.check.destination)
-    effect = start_check(current, _command(context, current), context.parts.capacity.check)
+    effect = start_check(current, _command(context, current), context.parts.capacity.check, detail)
     refusal = refusal_of(context, effect)
     if refusal and creates_vm:
         raise CheckSkipped(refusal)  # A lack of capacity, or a rule, is no fault of the node.

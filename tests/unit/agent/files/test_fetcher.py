@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import Sequence
 from typing import Any, NamedTuple
 from unittest.mock import AsyncMock, Mock
 
 import pytest
+from msgspec.structs import replace
 
 from agent.files.fetcher import (
     BEGIN_LIMIT_S,
@@ -22,6 +24,7 @@ from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.journals.migration import CopyFigures
 from shared.messages.file_orders import FetchFiles, same_copies
 from shared.messages.protocol import FilesOffer
+from shared.messages.queries import MigrationNetworkDown, MigrationPath, PathCheck, PathTest
 
 pytestmark = pytest.mark.virtual_clock
 
@@ -140,3 +143,29 @@ async def test_agent_that_stops_leaves_the_checkpoint_to_the_next() -> None:
     with pytest.raises(TimeoutError):
         await asyncio.wait_for(script.succeeds(), PAUSE_S / 2)
     assert script.has_checkpoint
+
+
+@pytest.mark.parametrize(
+    ("failing", "attempts", "mtu_tests", "succeeds"),
+    [
+        (PathTest.MTU, [Attempt(50), Attempt(60)], 0, True),
+        (PathTest.MTU, [REFUSED], 1, False),
+        (PathTest.CONNECTION, [Attempt(60), REFUSED], 1, True),
+        (PathTest.MTU, [Attempt(60), *[REFUSED] * RESUMES], RESUMES, False),
+    ],
+)
+async def test_copy_that_can_resume_waits_for_the_migration_network(
+    failing: PathTest, attempts: list[Attempt], mtu_tests: int, succeeds: bool
+) -> None:
+    tests: list[PathTest] = []
+
+    async def check_path(path: MigrationPath, test: PathTest) -> PathCheck:
+        tests.append(test)
+        return PathCheck(fault="down" if test in (failing, PathTest.MTU) else "")
+
+    script: Any = Script([*attempts, WHOLE])
+    path = MigrationPath(local="a", remote="b", relay="b", ordinary_relay="one")
+    fetch = FileFetch(replace(ORDER, offer=replace(OFFER, path=path)), script.clear)
+    with contextlib.nullcontext() if succeeds else pytest.raises(MigrationNetworkDown):
+        await FileFetcher(Mock(), Mock(check_path=check_path), AsyncMock(), script).run(fetch)
+    assert (tests.count(PathTest.MTU), script.log.count("clear")) == (mtu_tests, 1)

@@ -113,3 +113,9 @@ def test_a_delayed_cleanup_does_not_hold_the_report_back(cli: Cli) -> None:
 def test_show_excludes_the_options_of_a_new_test(cli: Cli) -> None:
     assert cli.run(*COMMAND, "--show", "last", "--node", "n1") == Exit.USAGE
     assert cli.api.requests == []
+
+
+def test_passed_check_says_what_it_left_unchecked(cli: Cli) -> None:
+    serve(cli, report("succeeded", PENDING | {"state": "passed", "detail": "no MTU"}))
+    cli.run(*COMMAND)
+    assert "Note on migrate to n2 on n1/default: no MTU" in cli.stdout

@@ -5,9 +5,12 @@ from __future__ import annotations
 import os
 from ipaddress import ip_address
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from agent.libvirt.node import facts
+from shared.runtime import local_addresses
 from shared.runtime.local_addresses import device_with, local_ipv4_addresses, local_ipv6_addresses
 from tests.lab.commands import run
 from tests.lab.own_network import own_network
@@ -37,3 +40,11 @@ def test_lists_own_addresses_except_loopback_and_skipped_devices() -> None:
         run("ip", "address", "add", "fd08::1/64", "dev", "eth0", "nodad", "mngtmpaddr")
         assert "temporary" in run("ip", "address", "show", "eth0")
         assert local_ipv6_addresses(("nc-",)) == ("2001:db8::1", "fd08::1")
+
+
+def test_interrupted_dump_is_repeated_and_a_failed_family_spares_the_other(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    dumps = [InterruptedError(), [(ip_address("192.0.2.9"), 1)], *[InterruptedError()] * 4]
+    monkeypatch.setattr(local_addresses, "_dump", Mock(side_effect=dumps))
+    assert facts.FactsReader(Mock())._read_addresses() == [("192.0.2.9",), ()]

@@ -23,7 +23,7 @@ from shared.model import (
     Operation,
     Power,
 )
-from shared.parts.inventory import PoolFacts, VersionFacts
+from shared.parts.inventory import MigrationFacts, PoolFacts, VersionFacts
 from shared.parts.node_faults import NodeFault, NodeFaultKind
 from shared.parts.node_power import NodeOff, OffProof, PowerFault
 from shared.parts.restores import NodeRecovery, Restored, Unproven
@@ -232,6 +232,12 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
         (
             lambda cell: cell.change_inventory(migration=None),
             *("failed", "node_without_migrations", "node n1", "no certificates"),
+        ),
+        (
+            lambda cell: cell.change_inventory(
+                migration=MigrationFacts(address="a", relay="a", tls=True, network_address="b")
+            ),
+            *("warning", "node_without_migration_address", "node n2", "the ordinary network"),
         ),
         (
             lambda cell: cell.change_inventory(copies_directly=False),

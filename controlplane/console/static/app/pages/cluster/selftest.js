@@ -96,6 +96,9 @@ function Report({ report }) {
         ...checks.map((check) => h(Result, { check, isCurrent: check === current })),
       ]),
     }),
+    checks
+      .filter((check) => check.state === "passed" && check.detail)
+      .map((check) => h("p", { class: "quiet" }, `On ${check.place}, ${check.detail}.`)),
     [...new Set(skipped.map((check) => check.detail))].map((reason) => {
       const kinds = new Set(
         skipped.filter(({ detail }) => detail === reason).map(({ kind }) => kind),
