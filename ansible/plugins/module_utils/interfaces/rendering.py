@@ -49,6 +49,8 @@ def _lines(interface: Interface, mac: str) -> Iterator[str]:
         yield "bridge-stp off"
         if interface.vlan_aware:
             yield from ("bridge-vlan-aware yes", "bridge-vids 2-4094")
+        # The kernel gives a bridge the MTU of its port, and ifupdown2 may not notice.
+        yield f"post-up ip link set dev {interface.name} mtu {interface.mtu}"
         # ifupdown2 makes a bridge with an address route its guests' packets.
         yield (
             "post-up for conf in /proc/sys/net/ipv?/conf; do "
