@@ -1,6 +1,7 @@
 ---
 # Applies the bonds, bridges and VLANs of `agent_interfaces`, one node at a time. It stops at the first failure, and a
-# change that is not confirmed within 90 s (network_rollback_s) is rolled back. It also works before the first `site`.
+# change that is not confirmed within 90 s (network_rollback_s) is rolled back.
+# It also works before the first `site`.
 #
 #     ansible-playbook -i mine novacron.cluster.network --check --diff
 #     ansible-playbook -i mine novacron.cluster.network

@@ -24,7 +24,7 @@ from tests.lab.layout import BRIDGE
 from tests.lab.network import mac_of
 from tests.lab.remote_shell import make_key
 from tests.machine_cache import cached
-from tests.machines.cluster import COMMAND_LIMIT_S
+from tests.machines.cluster import COMMAND_LIMIT_S, wake
 from tests.machines.debian_root import ENTER_ROOT, ensure_debian, run_confined
 from tests.machines.emulator import GATEWAY, LIMIT_S, SUBNET, Machine, wait_for
 from tests.machines.installation import MOUNT, container
@@ -102,11 +102,18 @@ def site(pytestconfig: pytest.Config, slot: Slot, tmp_path: Path) -> Iterator[Si
         NODE.create_disk(disk / "disk.raw")
         NODE.power_on(slot.link, debian, *NODE.plug("b", BRIDGE, SECOND_NIC))
         NODE.wait_for_boot(slot.link)
+        wake(NODE)
         node = container(NODE)
         yield Site((node,), (node,), tmp_path, settings={"agent_interfaces": DECLARATION})
 
 
 def test_interfaces_change_under_a_guest_and_roll_back(site: Site, slot: Slot) -> None:
+    leave_the_installers_stanza(site)
+    add_a_vlan_under_a_guest(site)
+    interrupt_changes(site, slot)
+
+
+def leave_the_installers_stanza(site: Site) -> None:
     installed = state()
     wrong = play(site, {"br0": {"gateway": f"{SUBNET}.99"}})
     assert f"rolled back, because the gateway {SUBNET}.99 does not answer" in wrong.text
@@ -118,9 +125,12 @@ def test_interfaces_change_under_a_guest_and_roll_back(site: Site, slot: Slot) -
     assert state()["eno2"] == (9000, "bond0", [], [])
     assert answers_arp(TAGGED, 40)
 
+
+def add_a_vlan_under_a_guest(site: Site) -> None:
     start_guest()
     first = wait_for(answers, "the guest's pings")[-1]
-    play(site, VLAN_20).checked()
+    # The guest takes most of the one emulated CPU.
+    play(site, VLAN_20, "--extra-vars=network_rollback_s=900").checked()
     assert answers_arp("10.87.20.14", 20)
     NODE.run("ifreload -a")
     count = len(answers())
@@ -130,13 +140,15 @@ def test_interfaces_change_under_a_guest_and_roll_back(site: Site, slot: Slot) -
     assert sorted(numbers) == list(range(first, max(numbers) + 1))
     NODE.run("virsh destroy pings")
 
+
+def interrupt_changes(site: Site, slot: Slot) -> None:
     # It disables the unit that it shares with ifupdown2.
     NODE.run("dpkg --purge ifupdown")
 
     confirmed, text = state(), NODE.run(f"cat {FILE}")
     site.set_for(site.nodes[0], agent_interface_overrides={"br0": {"vlan_aware": True}})
     for is_reset in (False, True):
-        site.play_until("Close the old connection", "network")
+        site.play_until("Wait until the interfaces are changed", "network")
         wait_for(lambda: '"is_applied": true' in NODE.run(f"cat {RECORDS}/pending.json"), "ifup")
         assert "br20" not in state()
         if is_reset:
