@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.copied_records import put_images, put_secrets
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.cluster.recovered_nics import is_not_found
 from controlplane.commands.cluster.restored_vm import restored_deleted
 from controlplane.commands.deleted.freed_volumes import free_volumes
 from controlplane.commands.deleted.keeping import with_kept_disks
+from controlplane.commands.network.recovered_nics import is_not_found
 from controlplane.commands.operations import vm_removed
 from controlplane.commands.resources.returning_records import forget_deleted
 from controlplane.commands.restored import must_tell

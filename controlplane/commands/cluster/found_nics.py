@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_changes import is_changed_since
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.cluster.recovered_nics import NicRecovery
+from controlplane.commands.network.recovered_nics import NicRecovery
 from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction

@@ -14,9 +14,9 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.copied_records import put_images, put_secrets
 from controlplane.commands.cluster.found_deletions import last_generation
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.cluster.recovered_nics import NicRecovery, is_not_found
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.cluster.restored_vm import restored_vm
+from controlplane.commands.network.recovered_nics import NicRecovery, is_not_found
 from controlplane.commands.operations import RECOVER, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import is_used_since_restore

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.routing import floating_target, with_default_route
 from controlplane.commands.network.virtual_ips import free_virtual_ips, with_ports
+from controlplane.commands.network.vm_allocation import free_mac, plain_port
 from controlplane.commands.operations import put_vm
 from controlplane.commands.peers.transit import BY, replaced_vm
 from controlplane.commands.record_view import RecordView
@@ -19,7 +20,6 @@ from controlplane.commands.resources.returning_records import unused_name
 from controlplane.commands.tpm import current_firmware, replace_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.uefi import node_may_have_newer
-from controlplane.commands.vm.vm_allocation import free_mac, plain_port
 from shared.derived.unpinned_vms import tie_by_tpm
 from shared.derived.vm_properties import is_deleted, ports_of, unknown_node
 from shared.errors import FieldError, StateConflict

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition
 from controlplane.commands.network.virtual_ips import with_ports
+from controlplane.commands.network.vm_allocation import nat_of
 from controlplane.commands.operations import (
     ADOPT,
     MANAGE,
@@ -29,7 +30,6 @@ from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, TOPOLOGY_LEVEL, has_level, require_level
 from controlplane.commands.vm.releases import released
-from controlplane.commands.vm.vm_allocation import nat_of
 from shared.derived.problems import problem
 from shared.derived.vm_properties import PLACED
 from shared.errors import StateConflict
@@ -271,7 +271,7 @@ def _as_seen(vm: Vm, power: ObservedPower) -> Vm:
 
 def _with_virtual_ips(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """Reserve the virtual IPs of a VM whose record a restore has lost. Raises StateConflict."""
-    from controlplane.commands.cluster.recovered_nics import NicRecovery
+    from controlplane.commands.network.recovered_nics import NicRecovery
 
     obstacles: list[str] = []
     recovery = NicRecovery(transaction, by, obstacles, [])

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.deleted.freed_volumes import free_volumes
 from controlplane.commands.memory.saving import with_written_memory
+from controlplane.commands.network.vm_allocation import cdrom_of
 from controlplane.commands.operations import (
     ATTACH,
     DETACH,
@@ -31,7 +32,6 @@ from controlplane.commands.tpm import replace_firmware, undo_replacement
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
-from controlplane.commands.vm.vm_allocation import cdrom_of
 from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.live_changes import plug_tie
 from shared.derived.maintenance import work_ban

@@ -19,6 +19,12 @@ from controlplane.commands.network.nic_groups import (
 )
 from controlplane.commands.network.routing import check_floating_ip_kept, with_default_route
 from controlplane.commands.network.virtual_ips import refusal_of, virtual_ip_faults, with_ports
+from controlplane.commands.network.vm_allocation import (
+    Library,
+    free_mac,
+    port_of,
+    too_many_ovn_nics,
+)
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -29,12 +35,6 @@ from controlplane.commands.upgrade import (
     check_spec,
     has_level,
     require_level,
-)
-from controlplane.commands.vm.vm_allocation import (
-    Library,
-    free_mac,
-    port_of,
-    too_many_ovn_nics,
 )
 from controlplane.commands.vm.vm_patch import check_redefinable
 from shared.derived.live_changes import has_open_attempt, port_for_stopped

@@ -30,6 +30,7 @@ from controlplane.commands.member_health import after_power_request, after_start
 from controlplane.commands.memory.resuming import with_resume
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.network.virtual_ips import refusal_of
+from controlplane.commands.network.vm_allocation import parts_of
 from controlplane.commands.operations import (
     CREATE,
     DELETE,
@@ -57,7 +58,6 @@ from controlplane.commands.vm.lost_deletions import (
     give_up_lost_node,
     waits_for_off_nodes,
 )
-from controlplane.commands.vm.vm_allocation import parts_of
 from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction, check_action
 from shared.derived.vm_properties import (

@@ -18,13 +18,13 @@ from controlplane.commands.cluster.found_deletions import newest_copy
 from controlplane.commands.cluster.found_filters import has_unfiltered_nic
 from controlplane.commands.cluster.found_snapshots import is_newer
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.cluster.recovered_nics import is_not_found
 from controlplane.commands.cluster.recovery import (
     EndRecovery,
     RecordNodeReport,
     SettleVm,
     StoredFiles,
 )
+from controlplane.commands.network.recovered_nics import is_not_found
 from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.locate_vm import (

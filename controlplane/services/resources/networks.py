@@ -9,6 +9,7 @@ from msgspec import UNSET
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import ROUTERS, unknown_router
+from controlplane.commands.network.vm_allocation import ADDRESSES_MAX
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.networks import (
     TRUNKS,
@@ -37,7 +38,6 @@ from controlplane.commands.upgrade import (
     TOPOLOGY_LEVEL,
     require_level,
 )
-from controlplane.commands.vm.vm_allocation import ADDRESSES_MAX
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.dry_run import replaced_id
 from controlplane.services.resources.named_resources import (

@@ -13,13 +13,18 @@ from msgspec import Struct
 from controlplane.commands.expiry import check_expiry_level
 from controlplane.commands.live.growth import setting_faults
 from controlplane.commands.network.virtual_ips import refusal_of
+from controlplane.commands.network.vm_allocation import (
+    Library,
+    VmAllocation,
+    parts_of,
+    unknown_network,
+)
 from controlplane.commands.placement_errors import placement_faults
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.ovn_networks import NO_NODE_HAS_OVN
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
 from controlplane.commands.vm.cpu import node_cpus, unknown_model
-from controlplane.commands.vm.vm_allocation import Library, VmAllocation, parts_of, unknown_network
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.spec.containers import check_has_root, new_container_faults

@@ -15,6 +15,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.admission_rules import VmChange
+from controlplane.commands.network.vm_allocation import cdrom_of
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import DeleteVolume
@@ -27,7 +28,6 @@ from controlplane.commands.vm.disks import (
     changeable,
 )
 from controlplane.commands.vm.lazy_disks import with_own_files
-from controlplane.commands.vm.vm_allocation import cdrom_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from controlplane.features.backups.commands.backup_index import Source, backup_in
 from shared.derived.vm_properties import first_file

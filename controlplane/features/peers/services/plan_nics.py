@@ -12,9 +12,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import default_group, effective_groups, group_named
 from controlplane.commands.network.virtual_ips import IN_USE, free_virtual_ips, virtual_ip_faults
+from controlplane.commands.network.vm_allocation import plain_port
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.shared_objects import usable
-from controlplane.commands.vm.vm_allocation import plain_port
 from controlplane.features.peers import wire
 from controlplane.features.peers.rules import rules_digest
 from controlplane.services.schemas.plan_views import ReasonView

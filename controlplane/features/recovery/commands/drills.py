@@ -14,6 +14,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.admission_rules import admit
 from controlplane.commands.conditions import without_condition
+from controlplane.commands.network.vm_allocation import free_address, port_of
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.sagas import new_saga, open_saga
@@ -22,7 +23,6 @@ from controlplane.commands.tpm import replace_firmware, saved_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
-from controlplane.commands.vm.vm_allocation import free_address, port_of
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.recovery.commands.failovers import DEADLINE, as_copied, held
 from controlplane.features.recovery.rules import (

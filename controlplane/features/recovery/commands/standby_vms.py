@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.admission_rules import admit
 from controlplane.commands.network.nic_groups import with_default_group
+from controlplane.commands.network.vm_allocation import parts_of
 from controlplane.commands.operations import delete_unused_seeds, put_vm
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.restored import may_lack_copies
@@ -17,7 +18,6 @@ from controlplane.commands.returns.identity import give_way, predecessor, with_m
 from controlplane.commands.standby_series import put_series
 from controlplane.commands.tpm import save_firmware
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm.vm_allocation import parts_of
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.peers import wire
 from controlplane.features.recovery.commands.members import BY

@@ -5,9 +5,9 @@ from __future__ import annotations
 from ipaddress import IPv4Address
 
 from controlplane.commands.network.routing import outside_users
+from controlplane.commands.network.vm_allocation import given_out, unknown_network
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm.vm_allocation import given_out, unknown_network
 from shared.errors import FieldError
 from shared.model import DEFAULT_TENANT
 from shared.records.identity import Tenant

@@ -13,6 +13,11 @@ from controlplane.commands.expiry import ExpiryPatch, with_changed_expiry
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.network.routing import floating_target, with_default_route
 from controlplane.commands.network.virtual_ips import free_virtual_ips
+from controlplane.commands.network.vm_allocation import (
+    free_mac,
+    plain_port,
+    too_many_ovn_nics,
+)
 from controlplane.commands.operations import UNDELETE, delete_unused_seeds, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import UNRECORDED_VM, holder_name
@@ -20,11 +25,6 @@ from controlplane.commands.resources.library import change_named
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import reaches, without_disk
-from controlplane.commands.vm.vm_allocation import (
-    free_mac,
-    plain_port,
-    too_many_ovn_nics,
-)
 from controlplane.commands.vm.vms import check_name_free
 from controlplane.features.undelete.commands.purging import (
     check_not_undeleted,

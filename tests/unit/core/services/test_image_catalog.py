@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.network.vm_allocation import parts_of
 from controlplane.commands.resources.images import (
     DeleteImage,
     FailImage,
@@ -16,7 +17,6 @@ from controlplane.commands.resources.images import (
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import STORAGE_LEVEL
-from controlplane.commands.vm.vm_allocation import parts_of
 from controlplane.services.spec.image_cpu import cpu_level_faults
 from controlplane.services.spec.vm_copies import without_deleted_references
 from shared.derived.problems import problem

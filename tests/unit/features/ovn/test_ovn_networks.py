@@ -8,13 +8,13 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.api import stream
+from controlplane.commands.network import vm_allocation
 from controlplane.commands.node.nodes import ReportInventory
 from controlplane.commands.resources import tunnel_keys
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.resources.tunnel_keys import TUNNEL_KEY_MAX, tunnel_key
 from controlplane.commands.transaction import Transaction
-from controlplane.commands.vm import vm_allocation
 from controlplane.commands.vm.nics import AddNic
 from shared.errors import StateConflict, UpgradeUnfinished, ValidationFailed
 from shared.model import NicSpec

@@ -6,10 +6,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.network.nic_groups import ensure_default_group, group_named
 from controlplane.commands.network.virtual_ips import with_ports
+from controlplane.commands.network.vm_allocation import free_address
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import RECOVERED
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.vm.vm_allocation import free_address
 from shared.derived.live_changes import has_open_attempt
 from shared.derived.vm_properties import condition, group_names, may_have_disks
 from shared.model import Power, Vm
