@@ -20,7 +20,7 @@ from agent.record_copies import MemoryCopies
 from agent.session.grpc import Dialler
 from agent.simulated.consoles import SimulatedConsoles
 from agent.simulated.driver import SimulatedDriver, simulated_facts
-from agent.simulated.fabric import SimulatedFabric, SimulatedRelays
+from agent.simulated.fabric import MIGRATION_SUFFIX, SimulatedFabric, SimulatedRelays
 from agent.simulated.facts import simulated_ovn
 from agent.simulated.guest_agents import SimulatedGuestAgents
 from agent.simulated.node import SimulatedNodeState
@@ -98,6 +98,7 @@ class SimulatedNode(Struct, frozen=True, kw_only=True):
     labels: dict[str, str] = {}
     devices: tuple[DeviceFacts, ...] = ()
     ksm: bool = False
+    has_migration_network: bool = False
     measure: Callable[[Sample], Sample] = lambda sample: sample
     read_hardware: Callable[[str, datetime], HardwareReport] | None = None
     watchdog: SimulatedWatchdog | None = None
@@ -234,10 +235,13 @@ async def _run_agent(
 
 
 def _node_facts(node: SimulatedNode, boot_id: str, port: int) -> NodeFacts:
+    migration = node.name + MIGRATION_SUFFIX if node.has_migration_network else ""
     return NodeFacts(
         name=node.name,
         address=node.name,
         relay_address=node.name,
+        migration_address=migration,
+        migration_relay=migration,
         labels=node.labels,
         boot_id=boot_id,
         incarnation=uuid.uuid4().hex,

@@ -36,6 +36,7 @@ def machines(measure: Callable[[Sample], Sample], present: datetime) -> tuple[Si
             labels={"rack": rack},
             devices=(DeviceFacts(name=DONGLE, count=1),) if name in ("n1", "n3") else (),
             ksm=True,
+            has_migration_network=True,
             measure=measure,
             read_hardware=partial(sample_hardware, name, present),
         )

@@ -6,6 +6,7 @@ from playwright.sync_api import Page, expect
 
 from controlplane.commands.node.drains import RequestDrain
 from controlplane.commands.node.node_off import ConfirmOff
+from controlplane.commands.node.nodes import SetCordon
 from controlplane.commands.node.replacement import RecordOtherMachine
 from controlplane.power.agents import AGENTS
 from controlplane.sagas.drain import DRAINING
@@ -164,6 +165,19 @@ def test_a_node_that_is_off_is_found_by_its_state(cell: ServedWorld, open_page: 
 
     expect(_names(page)).to_have_text(["n3"])
     assert page.url.endswith("/nodes?q=state%3Aoff")
+
+
+def test_fencing_is_enabled_again_and_the_cordon_stays(cell: ServedWorld, open_page: Open) -> None:
+    node_id = _node(cell, "n1").id
+    cell.apply(SetCordon(node_id=node_id, cordoned=True, reason="cables", hands_off=True, by=ADA))
+    page = open_page(cell, f"/nodes/{node_id}")
+
+    page.get_by_role("button", name="Enable fencing…").click()
+    page.get_by_role("button", name="Enable fencing", exact=True).click()
+
+    expect(page.get_by_text("Automatic fencing is disabled")).to_have_count(0)
+    node = _node(cell, "n1")
+    assert (node.cordoned, node.cordon_reason, node.hands_off) == (True, "cables", False)
 
 
 def test_another_machine_with_a_nodes_certificate_is_shown(

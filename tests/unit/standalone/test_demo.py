@@ -124,6 +124,7 @@ def check_live_changes(demo: Demo) -> None:
     assert vms["dns-2"]["nics"][0]["virtual_ips"] == ["10.0.10.53"]
     assert (vms["notebook-1"]["cpu_limit"], vms["files"]["nics"][0]["mbit_per_s"]) == (1.5, 500)
     assert get(demo, "tenants/analytics")["share_memory"]
+    assert get(demo, "nodes/n1")["inventory"]["migration"]["network_address"] == "n1.migration"
     ksm = get(demo, "nodes/n1/ksm")
     assert (ksm["running"], ksm["still_mergeable"]) == (True, [])
     assert get(demo, "vms/erp")["status"]["node_name"] in ("n1", "n3")

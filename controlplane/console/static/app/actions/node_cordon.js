@@ -25,6 +25,17 @@ export function uncordon(node) {
   return ask({ title: `Return ${node.name} to service?`, text, verb: "Return the node", run });
 }
 
+/** End the `hands_off` of a node's cordon, and keep the cordon. @param {NodeRow} node */
+export function allowFencing(node) {
+  const key = newKey();
+  return ask({
+    title: `Enable automatic fencing of ${node.name}?`,
+    text: "The node stays cordoned. If it is unreachable, it may be reset or powered off.",
+    verb: "Enable fencing",
+    run: () => send("POST", `/nodes/${node.id}/actions/cordon`, { allow_fencing: true }, { key }),
+  });
+}
+
 /** @param {{node: NodeRow, close: () => void}} props */
 export function CordonDialog({ node, close }) {
   const key = useRef(newKey()).current;

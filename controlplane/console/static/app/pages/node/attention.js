@@ -8,7 +8,7 @@
 import { h } from "../../../vendor/ui.js";
 import { DrainProgress } from "../../actions/drain_progress.js";
 import { confirmOff, drain, fence, isOff, removeNode } from "../../actions/node.js";
-import { uncordon } from "../../actions/node_cordon.js";
+import { allowFencing, uncordon } from "../../actions/node_cordon.js";
 import { counted, minute } from "../../core/format.js";
 import { nodePath } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
@@ -120,15 +120,15 @@ function latestDrain(row) {
 
 /** @param {{row: NodeRow}} props */
 function Cordoned({ row }) {
+  const not = forbidden("nodes:write");
   return h(
     Band,
     {
       look: "warn",
-      actions: h(
-        Button,
-        { icon: "check", not: forbidden("nodes:write"), onClick: () => uncordon(row) },
-        "Uncordon",
-      ),
+      actions: [
+        row.hands_off && h(Button, { not, onClick: () => allowFencing(row) }, "Enable fencing…"),
+        h(Button, { icon: "check", not, onClick: () => uncordon(row) }, "Uncordon"),
+      ],
     },
     h("strong", null, "Cordoned"),
     row.cordon_reason && `: ${row.cordon_reason}`,
