@@ -26,7 +26,7 @@ from tests.lab.remote_shell import make_key
 from tests.machine_cache import cached
 from tests.machines.cluster import COMMAND_LIMIT_S, wake
 from tests.machines.debian_root import ENTER_ROOT, ensure_debian, run_confined
-from tests.machines.emulator import GATEWAY, LIMIT_S, SUBNET, Machine, wait_for
+from tests.machines.emulator import GATEWAY, LIMIT_S, SUBNET, TIMEOUT_FACTOR, Machine, wait_for
 from tests.machines.installation import MOUNT, container
 from tests.machines.slot import Slot
 
@@ -34,6 +34,8 @@ pytestmark = pytest.mark.machines
 
 NODE = Machine("bare", f"{SUBNET}.14")
 SECOND_NIC, TAGGED = f"{SUBNET}.114", "10.87.40.14"
+# Each task takes the emulator some 12 s, so only a change that is to expire has the default limit.
+ROLLBACK_S, SLOW_ROLLBACK_S = 90, 90 * TIMEOUT_FACTOR
 FILE, RECORDS = "/etc/network/interfaces", "/var/lib/novacron/network"
 # udev renames the NICs, which the network must wait for.
 INSTALL = f"""\
@@ -115,7 +117,8 @@ def test_interfaces_change_under_a_guest_and_roll_back(site: Site, slot: Slot) -
 
 def leave_the_installers_stanza(site: Site) -> None:
     installed = state()
-    wrong = play(site, {"br0": {"gateway": f"{SUBNET}.99"}})
+    # The gateway is probed until shortly before the limit.
+    wrong = play(site, {"br0": {"gateway": f"{SUBNET}.99"}}, "--extra-vars=network_rollback_s=180")
     assert f"rolled back, because the gateway {SUBNET}.99 does not answer" in wrong.text
     assert state() == installed
     assert answers_arp(NODE.address)
@@ -129,8 +132,7 @@ def leave_the_installers_stanza(site: Site) -> None:
 def add_a_vlan_under_a_guest(site: Site) -> None:
     start_guest()
     first = wait_for(answers, "the guest's pings")[-1]
-    # The guest takes most of the one emulated CPU.
-    play(site, VLAN_20, "--extra-vars=network_rollback_s=900").checked()
+    play(site, VLAN_20).checked()
     assert answers_arp("10.87.20.14", 20)
     NODE.run("ifreload -a")
     count = len(answers())
@@ -148,12 +150,14 @@ def interrupt_changes(site: Site, slot: Slot) -> None:
     confirmed, text = state(), NODE.run(f"cat {FILE}")
     site.set_for(site.nodes[0], agent_interface_overrides={"br0": {"vlan_aware": True}})
     for is_reset in (False, True):
+        site.set_for(site.nodes[0], network_rollback_s=SLOW_ROLLBACK_S if is_reset else ROLLBACK_S)
         site.play_until("Wait until the interfaces are changed", "network")
         wait_for(lambda: '"is_applied": true' in NODE.run(f"cat {RECORDS}/pending.json"), "ifup")
         assert "br20" not in state()
         if is_reset:
             NODE.reset()
             NODE.wait_for_boot(slot.link)
+            wake(NODE)
         wait_for(lambda: "pending" not in NODE.run(f"ls {RECORDS}"), "the rollback")
         outcome = json.loads(NODE.run(f"cat {RECORDS}/outcome.json"))
         reason = "the node rebooted" if is_reset else "it was not confirmed in time"
@@ -165,7 +169,8 @@ def interrupt_changes(site: Site, slot: Slot) -> None:
 
 
 def play(site: Site, overrides: dict[str, object], *options: str) -> Outcome:
-    site.set_for(site.nodes[0], agent_interface_overrides=overrides)
+    (node,) = site.nodes
+    site.set_for(node, agent_interface_overrides=overrides, network_rollback_s=SLOW_ROLLBACK_S)
     return site.play("network", "--timeout=60", *options, limit_s=COMMAND_LIMIT_S)
 
 
