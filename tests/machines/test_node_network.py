@@ -163,6 +163,7 @@ def interrupt_changes(site: Site, slot: Slot) -> None:
         reason = "the node rebooted" if is_reset else "it was not confirmed in time"
         assert (outcome["reason"], outcome["errors"]) == (reason, [])
         assert (state(), NODE.run(f"cat {FILE}")) == (confirmed, text)
+    assert NODE.run("systemctl is-active networking") == "active\n"
     assert play(site, VLAN_20, "--check").checked().changed == {NODE.name: 0}
     NODE.set_cable(up=False)
     assert answers_arp(TAGGED, 40)

@@ -9,6 +9,8 @@
     - /usr/local/lib/novacron
     - /etc/systemd/system/networking.service.d
     - /etc/systemd/system/multi-user.target.d
+    # Debian 13's iproute2 lacks it, and `ifup -a` and `ifreload -a` fail without it.
+    - /etc/iproute2/rt_tables.d
 
 - name: Install the rollback, and order the network at boot
   ansible.builtin.copy:
