@@ -39,6 +39,8 @@ def _lines(interface: Interface, mac: str) -> Iterator[str]:
         yield f"bond-mode {interface.mode}"
         # Without it, the bond keeps sending through a NIC that has no link.
         yield "bond-miimon 100"
+        # ifupdown2 takes them down to set the MAC, and its cache may still have them as up.
+        yield from (f"post-up ip link set dev {nic} up" for nic in interface.lowers)
     elif interface.kind == VLAN:
         yield f"vlan-raw-device {''.join(interface.lowers)}"
         yield f"vlan-id {interface.tag}"
