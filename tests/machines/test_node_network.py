@@ -60,7 +60,7 @@ name() {{
 }}
 name {mac_of(NODE.address)} eno1
 name {mac_of(SECOND_NIC)} eno2
-install -D -m 600 key.pub root/root/.ssh/authorized_keys
+(cd root/root && install -D -m 600 ../../key.pub .ssh/authorized_keys)
 : >root/etc/resolv.conf
 echo {NODE.name} >root/etc/hostname
 echo 127.0.0.1 localhost {NODE.name} >root/etc/hosts

@@ -17,13 +17,13 @@ from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.restored_vm import restored_deleted
 from controlplane.commands.deleted.freed_volumes import free_volumes
 from controlplane.commands.deleted.keeping import with_kept_disks
-from controlplane.commands.network.recovered_nics import is_not_found
 from controlplane.commands.operations import vm_removed
 from controlplane.commands.resources.returning_records import forget_deleted
 from controlplane.commands.restored import must_tell
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.locate_vm import ReportedDomain, is_stopped
+from controlplane.commands.vm.recovered_nics import is_not_found
 from shared.derived.vm_properties import attempt_generation, is_arriving, is_deleted
 from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.expiry import Retention

@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_changes import is_changed_since
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.network.recovered_nics import NicRecovery
 from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.commands.vm.recovered_nics import NicRecovery
 from shared.derived.vm_properties import ports_of
 from shared.model import Vm
 from shared.parts.restores import UnrecordedVm

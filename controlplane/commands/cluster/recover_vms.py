@@ -16,7 +16,6 @@ from controlplane.commands.cluster.found_deletions import last_generation
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.cluster.restored_vm import restored_vm
-from controlplane.commands.network.recovered_nics import NicRecovery, is_not_found
 from controlplane.commands.operations import RECOVER, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import is_used_since_restore
@@ -28,6 +27,7 @@ from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.disks import without_disk
 from controlplane.commands.vm.locate_vm import ReportedDomain, is_stopped
 from controlplane.commands.vm.lost_deletions import hidden_record
+from controlplane.commands.vm.recovered_nics import NicRecovery, is_not_found
 from shared.derived.pools import configured_pools, pools_of
 from shared.derived.vm_properties import condition, disks_change, is_deleted
 from shared.errors import QuotaExceeded, StateConflict

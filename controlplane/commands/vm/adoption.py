@@ -271,7 +271,7 @@ def _as_seen(vm: Vm, power: ObservedPower) -> Vm:
 
 def _with_virtual_ips(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """Reserve the virtual IPs of a VM whose record a restore has lost. Raises StateConflict."""
-    from controlplane.commands.network.recovered_nics import NicRecovery
+    from controlplane.commands.vm.recovered_nics import NicRecovery
 
     obstacles: list[str] = []
     recovery = NicRecovery(transaction, by, obstacles, [])

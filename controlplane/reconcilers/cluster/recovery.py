@@ -24,7 +24,6 @@ from controlplane.commands.cluster.recovery import (
     SettleVm,
     StoredFiles,
 )
-from controlplane.commands.network.recovered_nics import is_not_found
 from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.locate_vm import (
@@ -34,6 +33,7 @@ from controlplane.commands.vm.locate_vm import (
     is_stopped,
     locate,
 )
+from controlplane.commands.vm.recovered_nics import is_not_found
 from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state.cluster_state import ClusterState

@@ -7,8 +7,8 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.network.recovered_nics import NicRecovery
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
+from controlplane.commands.vm.recovered_nics import NicRecovery
 from controlplane.services.spec.replaced_nics import with_inherited_groups
 from controlplane.services.spec.vm_copies import copied_spec
 from shared.derived.quotas import amounts_of

@@ -1,4 +1,4 @@
-"""Rotates the snapshots of a writing guest with AppArmor and disk leases, locally and on NFS."""
+"""Tests snapshots with AppArmor and disk leases, in a local pool and on NFS."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from lxml import etree
 from controlplane.cli.core.client import path_of
 from sdk.views.vm import SnapshotList
 from tests.machines.cluster import BACKUP_TARGET, IMAGE, Cluster, files_of
-from tests.machines.emulator import M2, wait_for
+from tests.machines.emulator import M1, M2, wait_for
 from tests.machines.guests import COMPARED_MIB, IMAGE_MIB, Guest
 from tests.machines.shortcuts import profiles_compiled_outside, without_ovn
 
@@ -22,6 +22,21 @@ KEEP = 3
 POOLS = ("default", "shared")
 # Besides the snapshots' files: the one that the guest writes to, and one that waits below it.
 FILES_MAX = KEEP + 2
+
+
+@pytest.mark.parametrize("pool", ["default", "shared"])
+def test_guest_resumes_from_its_memory_on_both_nodes(cluster: Cluster, pool: str) -> None:
+    guest = cluster.create_guest("db", M2, f"--image {IMAGE} --disk root=1@{pool} --disk data=1")
+    then = (guest.boot_id(), guest.write(0))
+    cluster.novacron("vm snapshot take db then --memory")
+    for machine in (M2, M1):
+        assert cluster.guest("db").write(1) != then[1]
+        if machine is M1:
+            cluster.novacron(f"vm migrate db --to {M1.name}")
+        cluster.novacron("vm snapshot revert db then --restart --yes")
+        guest = cluster.guest("db")
+        assert (guest.boot_id(), guest.checksums()) == then
+    cluster.novacron("vm snapshot rm db then --yes")
 
 
 def test_snapshots_rotate_while_the_guest_writes(
