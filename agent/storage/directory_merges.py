@@ -155,6 +155,8 @@ class HelperMerges:
         """End a helper that has outlived its guest; return whether there was one."""
         if domain is not None and domain.power in RUNNING_POWERS:
             return False
+        # A reboot may give the same generation a new QEMU, whose start restores the headers.
+        self._runs.pop(desired.vm_id, None)
         if desired.vm_id not in self._may_live and not (domain is not None and domain.has_helper):
             return False
         await self.end(desired)

@@ -258,6 +258,18 @@ async def test_new_agent_trusts_no_header_and_commits_again() -> None:
         assert (report.pivot_request, VM in it.state.storage.helpers) == (None, True)
 
 
+async def test_guest_that_is_restarted_without_a_leader_gets_a_new_commit() -> None:
+    async with node() as it:
+        await await_request(it)
+        merge_slowly(it, 100)
+        await it.driver.arm_reboot(VM, 1)
+        it.state.guest_reboots(VM)
+        await asyncio.sleep(50)
+        assert it.power() is ObservedPower.RUNNING
+        assert it.state.storage.chain(file(D)) == (A, B, C, D)
+        assert VM in it.state.storage.helpers
+
+
 async def test_end_of_a_guest_is_not_reported_while_its_helper_may_live() -> None:
     async with node() as it:
         await run_on(it, B, C, D)
