@@ -95,8 +95,9 @@ def free_virtual_ips(
 
 def with_ports(vm: Vm, ports: Sequence[Port]) -> Vm:
     """Return a VM with these ports, and with their virtual IPs in its spec."""
-    pairs = zip(vm.spec.nics, ports, strict=True)
+    pairs = zip(vm.spec.nics, ports, strict=False)
     nics = tuple(replace(nic, virtual_ips=port.virtual_ips) for nic, port in pairs)
+    nics += vm.spec.nics[len(nics) :]
     return replace(vm, spec=replace(vm.spec, nics=nics), ports=tuple(ports))
 
 
