@@ -264,14 +264,19 @@ def standbys_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[s
 def snapshots_are_kept(replay: Replay, found: Found) -> Iterator[str]:
     """I3, I22: Where a VM is, there is every file of its snapshots, over what it was taken over."""
     there = {*found.volumes, *found.shared_volumes}
+    # A node that is lost for ever may have deleted merged files before its report.
+    unreported = {name for node, name in replay.merged if node == found.node and found.is_gone}
     for vm in replay.vms.values():
         if vm.status.node is None or replay.nodes[vm.status.node].name != found.node:
             continue
         for snapshot in vm.disks.snapshots:
             for each in snapshot.files:
-                if not there.issuperset(each.files):
+                files = tuple(
+                    name for name in each.files if name in there or name not in unreported
+                )
+                if not there.issuperset(files):
                     yield f"{found.node} has lost files of {snapshot.name} of {vm.name}"
-                elif not all(_lies_over(found, each.files, *pair) for pair in pairwise(each.files)):
+                elif not all(_lies_over(found, files, *pair) for pair in pairwise(files)):
                     yield f"{found.node} has other files below {snapshot.name} of {vm.name}"
 
 

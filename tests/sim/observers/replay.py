@@ -98,6 +98,8 @@ class Replay:
         # VMs that the restore of a backup makes, and takes back if it fails.
         self.on_trial: dict[str, None] = {}
         self.deleted: dict[str, None] = {}
+        # By node and name: deleted files whose data is in another file.
+        self.merged: set[tuple[str, str]] = set()
         # On which nodes the state that a VM's guest has come to is whole: where it ran last, and
         # where it stands still on arrival. Empty for one that has never run.
         self.seats: dict[str, dict[str, None]] = {}
@@ -140,7 +142,9 @@ class Replay:
             self.set_out[event.vm_id, event.generation] = event.node
         elif isinstance(event, Erased):
             self.decisions.erased.add(event.volume)
-            if event.volume and not event.merged and self._holds_guest(event):
+            if event.merged:
+                self.merged.add((event.node, event.volume))
+            elif event.volume and self._holds_guest(event):
                 self.seats.get(event.vm_id, {}).pop(event.node, None)
         elif isinstance(event, Restarting):
             attempt = (event.vm_id, event.generation)
