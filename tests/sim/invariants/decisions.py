@@ -6,6 +6,7 @@ from collections.abc import Iterator
 
 from shared.derived.vm_properties import all_files
 from shared.model import Vm
+from shared.records.deleted import Deleted
 from shared.records.history_entries import AuditRecord
 from tests.sim.observers.decisions import (
     DOUBT_S,
@@ -33,8 +34,12 @@ def data_is_deleted_by_decision(before: Replay, event: SimEvent) -> Iterator[str
     if not decisions.all:
         return
     if isinstance(event, Committed):
+        kept = {record.id for _, _, record in event.records if isinstance(record, Deleted)}
         for kind, vm_id, record in event.records:
             if kind is Vm and (vm := before.vms.get(vm_id)) and not _is_released(before, vm_id):
+                # A restore may bring back a deletion that was undone since. Its disks stay.
+                if vm.deleting and vm_id in kept:
+                    continue
                 yield from _record_deletes(before, vm, record, event.time_s)
     elif isinstance(event, Erased) and not _is_released(before, event.vm_id, asked=False):
         yield from _node_deletes(before, event)
