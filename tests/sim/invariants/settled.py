@@ -200,11 +200,12 @@ def deletions_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[
         node = found.get(replay.names.get(deleted.node, ""))
         if node is not None and node.is_gone:
             continue
+        # After a restore, a node that never returns may have undeleted it.
+        waits = deleted.epoch != replay.kept.epoch and any(n.is_gone for n in found.values())
         if deleted.purge is not None:
-            yield f"{deleted.id} is still being purged"
+            if not waits:
+                yield f"{deleted.id} is still being purged"
         elif node is not None and deleted in replay.kept.kept():
-            # After a restore, a node that never returns may have undeleted it.
-            waits = deleted.epoch != replay.kept.epoch and any(n.is_gone for n in found.values())
             if deleted.used_bytes is None and not (deleted.doubted_in or waits):
                 yield f"{node.node} has not recorded the deletion of {deleted.id}"
             lost = data_files(item_of(deleted)) - {*node.volumes, *node.shared_volumes}
