@@ -54,7 +54,7 @@ def bonded(*more, text="", **changes):
 
 
 def lines_of(plan, name):
-    (stanza,) = (each for each in stanzas.parse(plan.files) if each.name == name)
+    (stanza,) = (found for found in stanzas.parse(plan.files) if found.name == name)
     return stanza.lines
 
 

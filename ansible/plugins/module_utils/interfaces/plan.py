@@ -157,7 +157,7 @@ class Plan:
         found = self._of(wanted.name)
         if any(stanza.is_ours for stanza in found):
             return [line for stanza in found for line in stanza.options]
-        return [line for line in wanted.options if any(line in each.lines for each in found)]
+        return [line for line in wanted.options if any(line in old.lines for old in found)]
 
     def _lowers(self, name: str) -> tuple[str, ...]:
         """Return the devices that carry an interface now: not the ports that it carries."""
