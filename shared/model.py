@@ -25,6 +25,7 @@ from shared.enums import StepState as StepState
 from shared.enums import VmPhase as VmPhase
 from shared.errors import FieldError
 from shared.journals.backups import BackupClaim
+from shared.journals.cloud_moves import Moved
 from shared.journals.fencing import PoolLoss
 from shared.journals.imports import OldSelf
 from shared.journals.kinds import Journal
@@ -349,6 +350,8 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     start_order: StartOrder | None = None
     # The guest that is shut down for maintenance: its end does not change the desired power.
     held_generation: int = 0
+    # The disks whose files are all encrypted, according to their headers.
+    encrypted_disks: tuple[str, ...] = ()
 
 
 class Vm(Record, frozen=True, kw_only=True):
@@ -392,6 +395,7 @@ class Vm(Record, frozen=True, kw_only=True):
     uefi_restored: bool = False
     generation_id: str = ""
     old_self: OldSelf | None = None
+    moved: Moved | None = None
     transit: Transit | None = None
     # Its mark while a peer's recovery plan replicates it, and its original after a failover.
     replicated_to: Counterpart | None = None

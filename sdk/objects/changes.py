@@ -93,6 +93,8 @@ def update(
     """
     if refused := [change for change in approved if change.effect is Effect.REPLACE]:
         raise ChangeRefused(f"{refused[0].pointer}: {refused[0].reason}")
+    if kind.name == "vm" and view.get("moved") and approved:
+        raise ChangeRefused(f"vm {view['name']} {kind.obstacle(view)}")
     run = _Update(inventory, kind, fields, view["id"], approved, timeout_s)
     try:
         return run.converge()
@@ -111,7 +113,7 @@ def delete(
     while (view := inventory.get(kind.name, object_id)) is not None:
         if view.get("protected"):
             raise ChangeRefused(f"{kind.name} {view['name']} is protected from deletion")
-        if kind.name == "vm" and view.get("cloud"):
+        if kind.name == "vm" and (view.get("cloud") or view.get("moved")):
             raise ChangeRefused(f"vm {view['name']} {kind.obstacle(view)}")
         try:
             for request in kind.deletion(view):

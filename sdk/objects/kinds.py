@@ -276,6 +276,10 @@ class BackupTarget(Kind):
 class ImportSource(Kind):
     needs = ("backup-target",)
 
+    def _live(self, inventory: Inventory, view: Fields) -> Fields:
+        """A cloud has no host key, and an empty one could not be declared."""
+        return super()._live(inventory, view) | {"host_key": view["host_key"] or None}
+
 
 class Pool(Kind):
     holds_data = True

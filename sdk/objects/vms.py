@@ -80,6 +80,11 @@ class Vm(Kind):
                 f"is at the cloud {cloud['name']}, where VMs cannot be declared: use another name, "
                 "or manage it with novacron vm"
             )
+        if moved := view.get("moved"):
+            return (
+                f"is the held original of a move to the cloud {moved['cloud']}: free it with "
+                "novacron vm migrate --back, or delete it with novacron vm rm"
+            )
         if view.get("vm_group"):
             return f"is a member of the VM group {view['vm_group']}: declare the group instead"
         if (view.get("peer_migration") or {}).get("stage") == "standby":

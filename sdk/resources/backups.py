@@ -15,6 +15,7 @@ from ..backup_files import read_file
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..views.backup import BackupView
 from ..views.backup_files import BackupFilesView
+from ..views.cloud import CloudMovePlan
 from ..views.export import ExportPlan
 from ..views.operation import OperationView
 from ..views.plan import PlanView
@@ -212,16 +213,82 @@ class BackupsResource(Resource):
             **options,
         )
 
+    def restore_to_cloud(
+        self,
+        backup: str,
+        *,
+        cloud: str,
+        flavor: str | UnsetType | None = UNSET,
+        networks: Sequence[str] | UnsetType | None = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
+        name: str | UnsetType | None = UNSET,
+        **options: Unpack[OperationOptions],
+    ) -> OperationView:
+        """Upload a backup to a cloud, and create a VM from it there (preview).
+
+        Creates the VM ``name`` at ``cloud``, with a NIC in each of the ``networks``. ``flavor``
+        and ``networks`` are names that the cloud maps; omitted fields are as in the backup.
+        ``allow_clear`` confirms that encrypted disks leave the protection of the tenant's key.
+
+        ``POST /api/v1/backups/{backup}/actions/restore-to-cloud``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/backups/{segment(backup)}/actions/restore-to-cloud",
+            None,
+            {
+                "cloud": cloud,
+                "flavor": flavor,
+                "networks": networks,
+                "allow_clear": allow_clear,
+                "name": name,
+            },
+            **options,
+        )
+
+    def plan_restore_to_cloud(
+        self,
+        backup: str,
+        *,
+        cloud: str,
+        flavor: str | UnsetType | None = UNSET,
+        networks: Sequence[str] | UnsetType | None = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
+        name: str | UnsetType | None = UNSET,
+    ) -> CloudMovePlan:
+        """Return what ``restore_to_cloud`` would do, and change nothing.
+
+        Creates the VM ``name`` at ``cloud``, with a NIC in each of the ``networks``. ``flavor``
+        and ``networks`` are names that the cloud maps; omitted fields are as in the backup.
+        ``allow_clear`` confirms that encrypted disks leave the protection of the tenant's key.
+
+        ``POST /api/v1/backups/{backup}/actions/restore-to-cloud``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/backups/{segment(backup)}/actions/restore-to-cloud",
+            {"dry_run": True},
+            {
+                "cloud": cloud,
+                "flavor": flavor,
+                "networks": networks,
+                "allow_clear": allow_clear,
+                "name": name,
+            },
+        ).decode(CloudMovePlan)
+
     def export(
         self,
         backup: str,
         *,
         disks: Sequence[str] | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Open a backup's disks for a download.
 
-        ``disks``: the names of the disks to export; by default all.
+        ``disks``: the names of the disks to export; by default all. ``allow_clear`` confirms
+        that a VM's encrypted disks are exported in clear.
 
         Returns when ``exports.read`` can begin.
 
@@ -231,15 +298,22 @@ class BackupsResource(Resource):
             "POST",
             f"/api/v1/backups/{segment(backup)}/actions/export",
             None,
-            {"disks": disks},
+            {"disks": disks, "allow_clear": allow_clear},
             phase="transfer",
             **options,
         )
 
-    def plan_export(self, backup: str, *, disks: Sequence[str] | UnsetType = UNSET) -> ExportPlan:
+    def plan_export(
+        self,
+        backup: str,
+        *,
+        disks: Sequence[str] | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
+    ) -> ExportPlan:
         """Return what ``export`` would do, and change nothing.
 
-        ``disks``: the names of the disks to export; by default all.
+        ``disks``: the names of the disks to export; by default all. ``allow_clear`` confirms
+        that a VM's encrypted disks are exported in clear.
 
         ``POST /api/v1/backups/{backup}/actions/export``
         """
@@ -247,7 +321,7 @@ class BackupsResource(Resource):
             "POST",
             f"/api/v1/backups/{segment(backup)}/actions/export",
             {"dry_run": True},
-            {"disks": disks},
+            {"disks": disks, "allow_clear": allow_clear},
         ).decode(ExportPlan)
 
     def list_files(

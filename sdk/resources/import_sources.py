@@ -63,17 +63,18 @@ class ImportSourcesResource(Resource):
         url: str,
         target: str | UnsetType | None = UNSET,
         name: str,
-        host_key: str,
+        host_key: str | UnsetType = UNSET,
         password: str | UnsetType | None = UNSET,
         networks: Mapping[str, str | None] | UnsetType = UNSET,
         pool: str | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> ImportSourceView:
-        """Create an import source: vSphere, a Proxmox VE or libvirt host, or a directory.
+        """Create an import source: vSphere, Proxmox VE, libvirt, a directory or a cloud.
 
         ``host_key`` is the expected SSH host key, or certificate; ``actions/probe`` reads it.
         ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for
-        disks. vSphere needs the ``password`` of the URL's user, which is stored encrypted.
+        disks. vSphere needs the ``password`` of the URL's user, which is stored encrypted. A
+        cloud has neither.
 
         ``POST /api/v1/import-sources``
         """
@@ -100,7 +101,7 @@ class ImportSourcesResource(Resource):
         url: str,
         target: str | UnsetType | None = UNSET,
         name: str,
-        host_key: str,
+        host_key: str | UnsetType = UNSET,
         password: str | UnsetType | None = UNSET,
         networks: Mapping[str, str | None] | UnsetType = UNSET,
         pool: str | UnsetType = UNSET,
@@ -110,7 +111,8 @@ class ImportSourcesResource(Resource):
 
         ``host_key`` is the expected SSH host key, or certificate; ``actions/probe`` reads it.
         ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for
-        disks. vSphere needs the ``password`` of the URL's user, which is stored encrypted.
+        disks. vSphere needs the ``password`` of the URL's user, which is stored encrypted. A
+        cloud has neither.
 
         ``replaces``: with ``dry_run``, test the creation as if this object had been deleted.
 

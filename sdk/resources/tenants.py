@@ -13,6 +13,7 @@ from msgspec import UNSET, UnsetType
 from .. import inputs
 from ..calls import Resource, WriteOptions, segment
 from ..views.account import TenantMemberView, TenantView
+from ..views.encryption import DestructionPlan, TenantKeyView
 from ..views.plan import PlanView
 
 
@@ -206,3 +207,128 @@ class TenantsResource(Resource):
         return self._calls.collect(
             TenantMemberView, f"/api/v1/tenants/{segment(tenant)}/members", {}, limit
         )
+
+    def get_key(self, tenant: str) -> TenantKeyView:
+        """Get the state of a tenant's key, and what is still in clear.
+
+        ``GET /api/v1/tenants/{tenant}/key``
+        """
+        return self._calls.send("GET", f"/api/v1/tenants/{segment(tenant)}/key").decode(
+            TenantKeyView
+        )
+
+    def create_key(
+        self,
+        tenant: str,
+        *,
+        kms: str | UnsetType | None = UNSET,
+        kms_ca: str | UnsetType | None = UNSET,
+        token: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> TenantKeyView:
+        """Create a tenant's key, with which all its new disks are encrypted.
+
+        ``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's
+        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change,
+        a field that is left out keeps its value, and the key is wrapped again with the transit
+        key's latest version.
+
+        ``POST /api/v1/tenants/{tenant}/key``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/tenants/{segment(tenant)}/key",
+            None,
+            {"kms": kms, "kms_ca": kms_ca, "token": token},
+            **options,
+        ).decode(TenantKeyView)
+
+    def plan_create_key(
+        self,
+        tenant: str,
+        *,
+        kms: str | UnsetType | None = UNSET,
+        kms_ca: str | UnsetType | None = UNSET,
+        token: str | UnsetType | None = UNSET,
+    ) -> PlanView:
+        """Return what ``create_key`` would do, and change nothing.
+
+        ``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's
+        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change,
+        a field that is left out keeps its value, and the key is wrapped again with the transit
+        key's latest version.
+
+        ``POST /api/v1/tenants/{tenant}/key``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/tenants/{segment(tenant)}/key",
+            {"dry_run": True},
+            {"kms": kms, "kms_ca": kms_ca, "token": token},
+        ).decode(PlanView)
+
+    def update_key(
+        self,
+        tenant: str,
+        *,
+        kms: str | UnsetType | None = UNSET,
+        kms_ca: str | UnsetType | None = UNSET,
+        token: str | UnsetType | None = UNSET,
+        **options: Unpack[WriteOptions],
+    ) -> TenantKeyView:
+        """Change the key server or token of a tenant's key, or wrap the key again.
+
+        ``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's
+        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change,
+        a field that is left out keeps its value, and the key is wrapped again with the transit
+        key's latest version.
+
+        ``PATCH /api/v1/tenants/{tenant}/key``
+        """
+        return self._calls.send(
+            "PATCH",
+            f"/api/v1/tenants/{segment(tenant)}/key",
+            None,
+            {"kms": kms, "kms_ca": kms_ca, "token": token},
+            **options,
+        ).decode(TenantKeyView)
+
+    def destroy_key(
+        self, tenant: str, *, confirm: str | UnsetType = UNSET, **options: Unpack[WriteOptions]
+    ) -> TenantKeyView:
+        """Have a tenant's key destroyed in 7 days.
+
+        ``confirm`` is the tenant's name; a dry run needs none.
+
+        ``POST /api/v1/tenants/{tenant}/key/actions/destroy``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/tenants/{segment(tenant)}/key/actions/destroy",
+            None,
+            {"confirm": confirm},
+            **options,
+        ).decode(TenantKeyView)
+
+    def plan_destroy_key(self, tenant: str, *, confirm: str | UnsetType = UNSET) -> DestructionPlan:
+        """Return what ``destroy_key`` would do, and change nothing.
+
+        ``confirm`` is the tenant's name; a dry run needs none.
+
+        ``POST /api/v1/tenants/{tenant}/key/actions/destroy``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/tenants/{segment(tenant)}/key/actions/destroy",
+            {"dry_run": True},
+            {"confirm": confirm},
+        ).decode(DestructionPlan)
+
+    def restore_key(self, tenant: str, **options: Unpack[WriteOptions]) -> TenantKeyView:
+        """Cancel the destruction of a tenant's key.
+
+        ``POST /api/v1/tenants/{tenant}/key/actions/restore``
+        """
+        return self._calls.send(
+            "POST", f"/api/v1/tenants/{segment(tenant)}/key/actions/restore", None, {}, **options
+        ).decode(TenantKeyView)

@@ -15,6 +15,7 @@ from .. import inputs
 from ..calls import OperationOptions, Resource, WriteOptions, segment
 from ..transport import Page
 from ..views.cell_choice import CellCreationView, CellPlanView
+from ..views.cloud import CloudMovePlan, CloudReturnPlan
 from ..views.export import ExportPlan
 from ..views.guest import GuestFacts
 from ..views.operation import OperationView
@@ -234,12 +235,16 @@ class VmsResource(Resource):
             },
         ).decode(PlanView)
 
-    def get(self, vm: str) -> VmView:
+    def get(self, vm: str, *, latest: bool | None = None) -> VmView:
         """Get a VM by id or name.
+
+        ``latest``: answer with every acknowledged write, or with 503 without a leader.
 
         ``GET /api/v1/vms/{vm}``
         """
-        return self._calls.send("GET", f"/api/v1/vms/{segment(vm)}").decode(VmView)
+        return self._calls.send("GET", f"/api/v1/vms/{segment(vm)}", {"latest": latest}).decode(
+            VmView
+        )
 
     def update(
         self,
@@ -1356,16 +1361,124 @@ class VmsResource(Resource):
             CloudPriceView
         )
 
+    def migrate_to_cloud(
+        self,
+        vm: str,
+        *,
+        cloud: str,
+        flavor: str | UnsetType | None = UNSET,
+        networks: Sequence[str] | UnsetType | None = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
+        target: str | UnsetType | None = UNSET,
+        shutdown_timeout_s: int | UnsetType = UNSET,
+        **options: Unpack[OperationOptions],
+    ) -> OperationView:
+        """Shut a VM down and move it to a cloud; the original stays, stopped and held
+        (preview).
+
+        Moves a VM to ``cloud``, through a backup in ``target``. ``flavor`` and ``networks`` are
+        names that the cloud maps; by default the VM's own. The guest is powered off if it has
+        not shut down after ``shutdown_timeout_s``. ``allow_clear`` confirms that encrypted
+        disks leave the protection of the tenant's key.
+
+        ``POST /api/v1/vms/{vm}/actions/migrate-to-cloud``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/migrate-to-cloud",
+            None,
+            {
+                "cloud": cloud,
+                "flavor": flavor,
+                "networks": networks,
+                "allow_clear": allow_clear,
+                "target": target,
+                "shutdown_timeout_s": shutdown_timeout_s,
+            },
+            **options,
+        )
+
+    def plan_migrate_to_cloud(
+        self,
+        vm: str,
+        *,
+        cloud: str,
+        flavor: str | UnsetType | None = UNSET,
+        networks: Sequence[str] | UnsetType | None = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
+        target: str | UnsetType | None = UNSET,
+        shutdown_timeout_s: int | UnsetType = UNSET,
+    ) -> CloudMovePlan:
+        """Return what ``migrate_to_cloud`` would do, and change nothing.
+
+        Moves a VM to ``cloud``, through a backup in ``target``. ``flavor`` and ``networks`` are
+        names that the cloud maps; by default the VM's own. The guest is powered off if it has
+        not shut down after ``shutdown_timeout_s``. ``allow_clear`` confirms that encrypted
+        disks leave the protection of the tenant's key.
+
+        ``POST /api/v1/vms/{vm}/actions/migrate-to-cloud``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/migrate-to-cloud",
+            {"dry_run": True},
+            {
+                "cloud": cloud,
+                "flavor": flavor,
+                "networks": networks,
+                "allow_clear": allow_clear,
+                "target": target,
+                "shutdown_timeout_s": shutdown_timeout_s,
+            },
+        ).decode(CloudMovePlan)
+
+    def migrate_back(
+        self, vm: str, *, confirm_off: bool | UnsetType = UNSET, **options: Unpack[OperationOptions]
+    ) -> OperationView:
+        """Stop a moved VM at its cloud, and free its original; no data is brought back.
+
+        ``confirm_off`` states that no instance of the VM runs, where the provider cannot show
+        it.
+
+        ``POST /api/v1/vms/{vm}/actions/migrate-back``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/migrate-back",
+            None,
+            {"confirm_off": confirm_off},
+            **options,
+        )
+
+    def plan_migrate_back(
+        self, vm: str, *, confirm_off: bool | UnsetType = UNSET
+    ) -> CloudReturnPlan:
+        """Return what ``migrate_back`` would do, and change nothing.
+
+        ``confirm_off`` states that no instance of the VM runs, where the provider cannot show
+        it.
+
+        ``POST /api/v1/vms/{vm}/actions/migrate-back``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/migrate-back",
+            {"dry_run": True},
+            {"confirm_off": confirm_off},
+        ).decode(CloudReturnPlan)
+
     def export(
         self,
         vm: str,
         *,
         disks: Sequence[str] | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
         """Open a VM's disks for a download, all at one point in time.
 
-        ``disks``: the names of the disks to export; by default all.
+        ``disks``: the names of the disks to export; by default all. ``allow_clear`` confirms
+        that a VM's encrypted disks are exported in clear.
 
         Returns when ``exports.read`` can begin.
 
@@ -1375,20 +1488,30 @@ class VmsResource(Resource):
             "POST",
             f"/api/v1/vms/{segment(vm)}/actions/export",
             None,
-            {"disks": disks},
+            {"disks": disks, "allow_clear": allow_clear},
             phase="transfer",
             **options,
         )
 
-    def plan_export(self, vm: str, *, disks: Sequence[str] | UnsetType = UNSET) -> ExportPlan:
+    def plan_export(
+        self,
+        vm: str,
+        *,
+        disks: Sequence[str] | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
+    ) -> ExportPlan:
         """Return what ``export`` would do, and change nothing.
 
-        ``disks``: the names of the disks to export; by default all.
+        ``disks``: the names of the disks to export; by default all. ``allow_clear`` confirms
+        that a VM's encrypted disks are exported in clear.
 
         ``POST /api/v1/vms/{vm}/actions/export``
         """
         return self._calls.send(
-            "POST", f"/api/v1/vms/{segment(vm)}/actions/export", {"dry_run": True}, {"disks": disks}
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/export",
+            {"dry_run": True},
+            {"disks": disks, "allow_clear": allow_clear},
         ).decode(ExportPlan)
 
     def create_image(
@@ -1399,6 +1522,7 @@ class VmsResource(Resource):
         clean: bool | UnsetType = UNSET,
         replace: bool | UnsetType = UNSET,
         share_identity: bool | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
         disk: str | UnsetType | None = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
@@ -1420,6 +1544,7 @@ class VmsResource(Resource):
                 "clean": clean,
                 "replace": replace,
                 "share_identity": share_identity,
+                "allow_clear": allow_clear,
                 "disk": disk,
             },
             **options,
@@ -1433,6 +1558,7 @@ class VmsResource(Resource):
         clean: bool | UnsetType = UNSET,
         replace: bool | UnsetType = UNSET,
         share_identity: bool | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
         disk: str | UnsetType | None = UNSET,
     ) -> CapturePlan:
         """Return what ``create_image`` would do, and change nothing.
@@ -1453,6 +1579,7 @@ class VmsResource(Resource):
                 "clean": clean,
                 "replace": replace,
                 "share_identity": share_identity,
+                "allow_clear": allow_clear,
                 "disk": disk,
             },
         ).decode(CapturePlan)
@@ -1465,6 +1592,7 @@ class VmsResource(Resource):
         clean: bool | UnsetType = UNSET,
         replace: bool | UnsetType = UNSET,
         share_identity: bool | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
         description: str | UnsetType = UNSET,
         **options: Unpack[OperationOptions],
     ) -> OperationView:
@@ -1485,6 +1613,7 @@ class VmsResource(Resource):
                 "clean": clean,
                 "replace": replace,
                 "share_identity": share_identity,
+                "allow_clear": allow_clear,
                 "description": description,
             },
             **options,
@@ -1498,6 +1627,7 @@ class VmsResource(Resource):
         clean: bool | UnsetType = UNSET,
         replace: bool | UnsetType = UNSET,
         share_identity: bool | UnsetType = UNSET,
+        allow_clear: bool | UnsetType = UNSET,
         description: str | UnsetType = UNSET,
     ) -> CapturePlan:
         """Return what ``create_template`` would do, and change nothing.
@@ -1517,6 +1647,7 @@ class VmsResource(Resource):
                 "clean": clean,
                 "replace": replace,
                 "share_identity": share_identity,
+                "allow_clear": allow_clear,
                 "description": description,
             },
         ).decode(CapturePlan)
@@ -1574,4 +1705,35 @@ class VmsResource(Resource):
             f"/api/v1/vms/{segment(vm)}/actions/clone-copy",
             {"dry_run": True},
             {"copy_at": copy_at, "name": name},
+        ).decode(PlanView)
+
+    def encrypt(
+        self, vm: str, *, mib_per_s: int | UnsetType = UNSET, **options: Unpack[OperationOptions]
+    ) -> OperationView:
+        """Encrypt the disks of a VM with its tenant's key, running or not.
+
+        ``mib_per_s`` limits the copy rate; 0 for no limit.
+
+        ``POST /api/v1/vms/{vm}/actions/encrypt``
+        """
+        return self._calls.operate(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/encrypt",
+            None,
+            {"mib_per_s": mib_per_s},
+            **options,
+        )
+
+    def plan_encrypt(self, vm: str, *, mib_per_s: int | UnsetType = UNSET) -> PlanView:
+        """Return what ``encrypt`` would do, and change nothing.
+
+        ``mib_per_s`` limits the copy rate; 0 for no limit.
+
+        ``POST /api/v1/vms/{vm}/actions/encrypt``
+        """
+        return self._calls.send(
+            "POST",
+            f"/api/v1/vms/{segment(vm)}/actions/encrypt",
+            {"dry_run": True},
+            {"mib_per_s": mib_per_s},
         ).decode(PlanView)

@@ -139,4 +139,5 @@ class TenantView(Struct, frozen=True):
     cells: tuple[str, ...] = ()
     from_hub: bool = False
     share_memory: bool = False
+    has_key: bool = False
     notes: tuple[str, ...] = ()

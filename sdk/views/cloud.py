@@ -9,6 +9,8 @@ from datetime import datetime
 
 from msgspec import Struct
 
+from .plan import CloudPriceView
+
 
 class CloudLimitView(Struct, frozen=True):
     tenant: str = ""
@@ -82,3 +84,24 @@ class CloudResourceList(Struct, frozen=True):
     currency: str | None = None
     items: tuple[CloudResourceView, ...] = ()
     unlisted: dict[str, str] = {}
+
+
+class CloudMovePlan(Struct, frozen=True):
+    name: str = ""
+    cloud: str = ""
+    type: str = ""
+    networks: tuple[str, ...] = ()
+    size_gib: int = 0
+    upload_s: int = 0
+    price: CloudPriceView = CloudPriceView()
+    original_name: str | None = None
+    guest_changes: tuple[str, ...] = ()
+    notes: tuple[str, ...] = ()
+
+
+class CloudReturnPlan(Struct, frozen=True):
+    original: str = ""
+    name: str = ""
+    cloud: str = ""
+    starts: bool = False
+    notes: tuple[str, ...] = ()

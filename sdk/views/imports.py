@@ -73,6 +73,7 @@ class ImportSourceView(Struct, frozen=True):
     networks: dict[str, str] = {}
     pool: str = ""
     imports: int = 0
+    cloud: str | None = None
 
 
 class CopyView(Struct, frozen=True):

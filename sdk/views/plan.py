@@ -29,12 +29,20 @@ class RoomMovesView(Struct, frozen=True):
     under_way: bool = False
 
 
+class ArtifactView(Struct, frozen=True):
+    kind: str = ""
+    id: str = ""
+    size_gib: int = 0
+    price: str | None = None
+
+
 class CloudPriceView(Struct, frozen=True):
     month: str = ""
     currency: str | None = None
     running: str | None = None
     stopped: str | None = None
     unpriced: tuple[str, ...] = ()
+    artifacts: tuple[ArtifactView, ...] = ()
 
 
 class CloudOffer(Struct, frozen=True):

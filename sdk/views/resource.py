@@ -147,6 +147,7 @@ class VolumeView(Struct, frozen=True):
     deleting: bool = False
     salvage: SalvageView | None = None
     outdated: str = ""
+    encrypted: bool = False
 
 
 class NodeAnswer(Struct, frozen=True):

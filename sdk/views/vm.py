@@ -54,6 +54,8 @@ class VmCloudView(Struct, frozen=True):
     public_addresses: tuple[str, ...] = ()
     stop_loses: str = ""
     as_of: datetime | None = None
+    original: str | None = None
+    held: bool = False
 
 
 class PeerMigrationView(Struct, frozen=True):
@@ -64,6 +66,11 @@ class PeerMigrationView(Struct, frozen=True):
     vm: str = ""
     operation: str = ""
     waits_for: str = ""
+
+
+class MovedView(Struct, frozen=True):
+    cloud: str = ""
+    vm: str | None = None
 
 
 class BootSpec(Struct, frozen=True):
@@ -283,6 +290,7 @@ class VmStatusView(Struct, frozen=True):
     secure_boot: str = ""
     program: ProgramStatus | None = None
     growth_limits: GrowthLimits | None = None
+    encrypted_disks: tuple[str, ...] = ()
 
 
 class VmView(Struct, frozen=True):
@@ -297,6 +305,7 @@ class VmView(Struct, frozen=True):
     protected: bool = False
     adoption: Adoption | None = None
     domain_name: str = ""
+    uuid: str | None = None
     flavor: str | None = None
     next_size: NextSize | None = None
     next_image: str | None = None
@@ -305,6 +314,7 @@ class VmView(Struct, frozen=True):
     cloud: VmCloudView | None = None
     live_change: str | None = None
     peer_migration: PeerMigrationView | None = None
+    moved: MovedView | None = None
     spec: VmSpec = VmSpec()
     status: VmStatusView = VmStatusView()
 
@@ -339,6 +349,8 @@ class VmRow(Struct, frozen=True):
     vm_group: str | None = None
     cloud: str | None = None
     cloud_as_of: datetime | None = None
+    cloud_held: bool = False
+    moved_to: str | None = None
     links_down: int = 0
     networks: tuple[str, ...] | None = None
     network_keys: tuple[str, ...] | None = None

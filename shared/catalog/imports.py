@@ -34,7 +34,8 @@ ENTRIES = (
     Audited("import", "back confirm_off copy"),
     Audited("vm", "import"),
     Figure("novacron_import_old_guest_runs", ("import",),
-           "1 if the source VM of an import is running although the imported VM has taken over."),
+           "1 if an old guest is running although another has taken over: the source VM of an "
+           "import, or the instance of a VM that has returned from a cloud."),
     Figure("novacron_import_old_guest_unwatched", ("import",),
            "1 if the source of an import answers, but does not show whether its VM is running."),
     AlertRule(
@@ -42,7 +43,7 @@ ENTRIES = (
         figure="novacron_import_old_guest_runs",
         by=("import",),
         severity=Severity.CRITICAL,
-        summary="The source VM of import {import} is running again",
+        summary="The old guest of {import} is running again",
     ),
     AlertRule(
         name="old_guest_unwatched",

@@ -7,6 +7,7 @@ from shared.catalog import (
     clouds,
     cluster,
     costs,
+    encryption,
     expiry,
     exports,
     federation,
@@ -34,7 +35,7 @@ from shared.catalog import (
 )
 from shared.catalog.fencing import watchdog
 from shared.catalog.hosts import maintenance
-from shared.catalog.peering import peers, recovery
+from shared.catalog.peering import cloud_moves, peers, recovery
 from shared.catalog.tables import Catalog
 
 # Their resource kinds are in this order in the enums of the API: add a new module at the end.
@@ -43,5 +44,6 @@ MODULES = (
     *(imports, costs, webhooks, security_groups, routers, vm_groups, schedules, pools),
     *(federation, clouds, policies, ovn, certificate, expiry, forecast, rebalance),
     *(recommendations, selftest, undelete, exports, peers, recovery, watchdog, maintenance),
+    *(encryption, cloud_moves),
 )
 CATALOG = Catalog({module.__name__.rpartition(".")[2]: module.ENTRIES for module in MODULES})

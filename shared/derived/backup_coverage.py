@@ -30,7 +30,7 @@ def covers(plan: BackupPlan, vm: Vm) -> bool:
         and not is_watched(vm)
         and vm.cloud is None
         and not vm.temporary
-        and not has_migrated(vm)
+        and not (has_migrated(vm) or vm.moved)
         and plan.labels.items() <= vm.labels.items()
         and (not plan.tenants or vm.tenant in plan.tenants)
     )

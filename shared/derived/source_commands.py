@@ -19,6 +19,12 @@ def to_stop(source: ImportSource, found: FoundVm) -> tuple[str, ...]:
         if guest.lockless:
             return (*stop, "nothing is changed there: after a failure, start the guest yourself")
         return (*stop, "autostart is turned off, and the VM gets a note: vSphere has no lock")
+    if source.cloud_name:
+        return (
+            f"a shutdown of {key}, which the provider ends by force if the guest ignores it",
+            "the instance gets the tag novacron-import: a cloud has no lock",
+            "a snapshot of its disks, which is deleted afterwards; the instance is never deleted",
+        )
     if source.kind is SourceKind.PROXMOX:
         return (
             f"qm shutdown {key}, never by force",
@@ -52,6 +58,8 @@ def to_start(source: ImportSource, record: Import) -> str:
         return (
             f"power {record.old_name!r} on in vSphere{autostart}, and delete NovaCron's note on it"
         )
+    if source.cloud_name:
+        return f"at the provider, remove the tag novacron-import from {record.key}, and start it"
     if commands := to_release(source, record):
         return f"on {urlsplit(source.url).hostname}, run: {'; '.join(commands)}"
     return f"start {record.old_name!r} where it ran before"

@@ -50,6 +50,8 @@ def why_without_copies(vm: Vm, node: Node | None) -> str:
         return "it was adopted, and its definition exists only on its node"
     if has_migrated(vm):
         return "it has migrated to another cluster"
+    if vm.moved is not None:
+        return "it has moved to a cloud"
     if is_standby_vm(vm):
         return "it is a recovery plan's standby VM, and gets copies after its failover"
     if not vm.spec.disks:
@@ -80,6 +82,7 @@ def disks_to_copy(
             pool=pools.get(disk.name) or standby.pool or local.get(disk.name, first),
             size_gib=disk.size_gib,
             volume=disk.volume,
+            key=vm.disks.key_of(disk.name),
         )
         for disk in vm.spec.disks
     )

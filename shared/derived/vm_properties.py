@@ -235,8 +235,9 @@ def start_hold(vm: Vm) -> str:
 
 
 def transit_hold(vm: Vm) -> str:
-    """Return why a VM belongs to another cluster, still or already; empty if it does not."""
-    return "" if vm.transit is None else vm.transit.why_held
+    """Return why a VM belongs to another cluster or to a cloud; empty if it does not."""
+    held = vm.moved or vm.transit
+    return "" if held is None else held.why_held
 
 
 def is_arriving(vm: Vm) -> bool:

@@ -53,12 +53,16 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
 
 
 class RestoredDisk(Struct, frozen=True, kw_only=True, gc=False):
-    """A disk to create from a backup: ``disk`` is its name there, ``file`` the new volume's."""
+    """A disk to create from a backup: ``disk`` is its name there, ``file`` the new volume's.
+
+    That volume is encrypted with ``key``, if there is one.
+    """
 
     disk: str
     pool: str
     file: str
     size_gib: int
+    key: str = ""
 
 
 class BackupJournal(Struct, frozen=True, kw_only=True, tag="backup", gc=False):

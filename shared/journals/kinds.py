@@ -10,6 +10,7 @@ from shared.journals.backups import (
     VerifyJournal,
 )
 from shared.journals.clones import CloneJournal
+from shared.journals.cloud_moves import CloudMoveJournal, CloudReturnJournal
 from shared.journals.exports import ExportJournal
 from shared.journals.fencing import FenceJournal, PoolFenceJournal
 from shared.journals.imports import WayBackJournal
@@ -20,7 +21,7 @@ from shared.journals.recovery import RecoveryJournal
 from shared.journals.reverts import RevertJournal
 from shared.journals.selftests import SelftestJournal
 from shared.journals.standby_starts import StandbyJournal
-from shared.parts.disk_moves import DiskMoveJournal
+from shared.parts.disk_moves import DiskMoveJournal, EncryptJournal
 from shared.parts.node_power import PowerTestJournal, WatchdogTestJournal
 
 # The API's ``details`` of an operation. Generated clients refuse a kind that they do not know.
@@ -49,4 +50,7 @@ Journal = (
     | WatchdogTestJournal
     | FetchJournal
     | BrowseJournal
+    | EncryptJournal
+    | CloudMoveJournal
+    | CloudReturnJournal
 )

@@ -66,6 +66,8 @@ class ListedVolume(Struct, frozen=True, kw_only=True, gc=False):
     size_bytes: int
     used_bytes: int
     backing: str = ""
+    # The id in the header of an encrypted file of a volume.
+    key: str = ""
 
 
 class PoolListing(Struct, frozen=True, kw_only=True):

@@ -21,6 +21,7 @@ from shared.model import ObservedPower, Problem, Term, VmSpec
 from shared.parts.attachments import DiskOrigin, DiskState, PendingResume, PoolFile, Port
 from shared.parts.containers import ProgramStatus
 from shared.parts.disk_moves import DiskMove, PivotRequest, PivotResult
+from shared.parts.encryption.disk_keys import ChainFile, DesiredKey, DiskKey
 from shared.parts.firewall import NicFirewall
 from shared.parts.guest_requests import GuestRequest
 from shared.parts.inventory import Inventory
@@ -70,6 +71,7 @@ class DestinationLayout(Struct, frozen=True, kw_only=True, gc=False):
     """The destination's paths and bridges for the domain's XML; ``disk_paths`` match the spec's
     disks. So does ``direct_disks``, which says whether each uses direct I/O; 0.6 leaves it empty.
     ``tls_policy`` is a GnuTLS configuration with which its QEMU can receive any amount of memory.
+    ``disk_chains`` has the backing chain of each encrypted disk in a directory, by its name.
     """
 
     kernel_path: str | None
@@ -81,6 +83,7 @@ class DestinationLayout(Struct, frozen=True, kw_only=True, gc=False):
     cdrom_paths: tuple[str | None, ...] = ()
     direct_disks: tuple[bool, ...] = ()
     tls_policy: str | None = None
+    disk_chains: dict[str, tuple[ChainFile, ...]] = {}
 
 
 class MigrationTarget(Struct, frozen=True, kw_only=True, gc=False):
@@ -281,6 +284,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     # Those of ``Desired.leaving_nics`` that its QEMU no longer has.
     released_nics: tuple[str, ...] = ()
     departure: Departed | None = None
+    # What the headers of its disks say, with ``Desired.reads_headers``; None until they are read.
+    disk_keys: tuple[DiskKey, ...] | None = None
 
 
 class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
@@ -288,7 +293,8 @@ class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
 
     ``together``: it accepts ``DesiredTogether``. All agents do; a leader of 0.3 needs the field.
     ``faults`` are as in ``InventoryReport``. ``machine`` is None from agents of 0.7.
-    So is ``record_copies``, which has the stamps of the node's copies by VM id.
+    So is ``record_copies``, which has the stamps of the node's copies by VM id. ``keys`` has
+    ``DesiredKey.record`` of each key on the node, by id.
     """
 
     protocol: int = PROTOCOL_LEVEL
@@ -306,6 +312,7 @@ class Hello(Struct, frozen=True, kw_only=True, tag="hello"):
     faults: tuple[ReportedFault, ...] = ()
     machine: MachineEvidence | None = None
     record_copies: dict[str, bytes] | None = None
+    keys: dict[str, bytes] = {}
 
 
 class TermAccepted(Struct, frozen=True, kw_only=True, tag="term_accepted"):
@@ -509,6 +516,16 @@ class Desired(Struct, frozen=True, kw_only=True, gc=False, tag="desired"):
     instance_id: str = ""
     # A peer replicates the VM: persist this, for a control plane that is restored without it.
     mark: Counterpart | None = None
+    # It has an encrypted disk, or its tenant has a key.
+    reads_headers: bool = False
+
+
+class DesiredKeys(Struct, frozen=True, kw_only=True, tag="keys"):
+    """The keys that a node needs, and those that it is to ``forget``; sent before its VMs."""
+
+    term: Term
+    keys: tuple[DesiredKey, ...]
+    forget: tuple[str, ...] = ()
 
 
 class InSync(Struct, frozen=True, kw_only=True, tag="in_sync"):
@@ -541,5 +558,6 @@ LeaderMessage = (
     | Query
     | HeartbeatSeen
     | DesiredPools
+    | DesiredKeys
     | RecordCopies
 )

@@ -59,13 +59,15 @@ class KsmReport(Struct, frozen=True, kw_only=True):
 class SourceCheck(Struct, frozen=True, kw_only=True):
     """A source's answer before a migration: blockers, and the requirements of its guest.
 
-    ``virtualization`` is empty from agents before 0.5.
+    ``virtualization`` is empty from agents before 0.5. ``qemu`` is the version that runs the guest,
+    which stays when the node is updated; empty from agents before 0.8.
     """
 
     blockers: tuple[FieldError, ...] = ()
     machine: str = ""
     cpu_xml: str = ""
     virtualization: str = ""
+    qemu: str = ""
 
 
 class DestinationQuestion(Struct, frozen=True, kw_only=True):

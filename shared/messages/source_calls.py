@@ -99,6 +99,9 @@ class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):
     copy is sent, also from an interrupted copy. A copy is not crash-consistent (``many_moments``)
     unless the guest was off and its stamp unchanged from beginning to end; with ``at_rest``
     (offline), an inconsistent copy fails.
+
+    A cloud's disks are read from ``snapshots``: by ref, the ids of artifacts that may not be ready
+    yet. Such a copy is always crash-consistent.
     """
 
     place: SourcePlace
@@ -109,6 +112,7 @@ class CopyDisks(Struct, frozen=True, kw_only=True, tag="copy_disks"):
     disks: tuple[DiskToCopy, ...]
     record: bytes = b""
     at_rest: bool = False
+    snapshots: dict[str, str] = {}
 
     def __repr__(self) -> str:
         return f"CopyDisks(backup={self.backup!r}, …)"  # the TPM state stays out of logs

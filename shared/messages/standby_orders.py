@@ -156,6 +156,7 @@ class SalvageDisk(Struct, frozen=True, kw_only=True, tag="salvage"):
     file: PoolFile
     size_gib: int
     tops: tuple[str, ...]
+    key: str = ""
 
 
 StandbyOrder = (

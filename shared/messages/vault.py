@@ -16,6 +16,7 @@ from msgspec import Struct
 from shared.messages.buckets import BucketAnswer, BucketRequest
 from shared.messages.source_calls import SourceAnswer, SourceRequest
 from shared.model import Problem
+from shared.parts.cloud_instance import Account
 from shared.parts.cluster.buckets import CopyState
 from shared.records.backups import Backup
 from shared.text.open_enum import OpenEnum
@@ -125,6 +126,31 @@ class VerifyBackup(Struct, frozen=True, kw_only=True, tag="verify"):
     work: str
 
 
+class CheckCloud(Struct, frozen=True, kw_only=True, tag="check_cloud"):
+    """Log in at a cloud, and check that the vault may call the hosts for an upload. Answered with
+    ``Accepted``. Refused as a request to an import source is.
+    """
+
+    account: Account
+
+
+class UploadDisks(Struct, frozen=True, kw_only=True, tag="upload"):
+    """Begin to write disks of a backup to a cloud, or poll that. Answered with ``VaultJobState``.
+
+    ``artifacts`` are by disk: the ids of EBS snapshots to fill and complete, or that of one Glance
+    image. The vault never stores the account, so after its restart only a repeated request
+    continues the job, which skips what is complete. A retryable failure is reported once; the next
+    request tries again.
+    """
+
+    target: str
+    vm: str
+    backup: str
+    work: str
+    account: Account
+    artifacts: dict[str, str]
+
+
 class EndJob(Struct, frozen=True, kw_only=True, tag="end_work"):
     """End a piece of work by its id (a backup's own id, or ``work``). An unfinished backup is
     discarded. Answered with ``Accepted``, also if there is none.
@@ -192,6 +218,8 @@ VaultRequest = (
     | SaveDisks
     | OfferDisks
     | VerifyBackup
+    | CheckCloud
+    | UploadDisks
     | EndJob
     | ReadRecord
     | DeleteBackups

@@ -13,8 +13,10 @@ from datetime import datetime
 from typing import Annotated
 
 from msgspec import Meta, Struct
+from msgspec.structs import replace
 
 from shared.parts.disk_moves import DiskMove, DiskPivot
+from shared.parts.encryption.disk_keys import DiskKey
 from shared.parts.ovn import OvnPort
 
 # A node evaluates two rules for each of them, for every packet.
@@ -221,6 +223,8 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
     gives them a complete file, the earlier one is ``discarded``. ``move`` is that of a disk to
     another pool, until its node has made or refused the change that ends it. While there is a
     ``pivot``, its new file may have taken the place of its old one in all these chains.
+
+    ``keys`` names the disks whose files must all be encrypted, except an image below them.
     """
 
     change: int = 0
@@ -232,6 +236,19 @@ class DiskState(Struct, frozen=True, kw_only=True, gc=False):
     lazy: tuple[str, ...] = ()
     move: DiskMove | None = None
     pivot: DiskPivot | None = None
+    keys: tuple[DiskKey, ...] = ()
+
+    def key_of(self, disk: str) -> str:
+        """Return the id of a disk's key; empty for a disk in clear."""
+        for entry in self.keys:
+            if entry.disk == disk:
+                return entry.key
+        return ""
+
+    def with_key(self, disk: str, key: str) -> DiskState:
+        """Return the state with a disk's key; without one, the disk is in clear or gone."""
+        others = tuple(entry for entry in self.keys if entry.disk != disk)
+        return replace(self, keys=(*others, DiskKey(disk, key)) if key else others)
 
 
 def subnet_of(port: Port) -> str | None:

@@ -9,6 +9,24 @@ from msgspec import Struct
 from shared.text.open_enum import OpenEnum
 
 
+class Account(Struct, frozen=True, kw_only=True):
+    """All that a provider needs for a call. ``key`` is the text of the credentials file.
+
+    ``url`` is ``aws://REGION`` or ``openstack://HOST/v3``. ``endpoint`` is a URL that replaces the
+    provider's own, for an emulator or a private endpoint. Unless ``id`` is empty, no call is made
+    with credentials of another account.
+    """
+
+    url: str
+    region: str
+    endpoint: str = ""
+    id: str = ""
+    key: str
+
+    def __repr__(self) -> str:
+        return f"Account({self.url!r}, …)"  # the key stays out of logs
+
+
 class InstanceState(OpenEnum):
     """The provider's state of an instance. GONE: it was terminated, or does not exist."""
 
@@ -64,7 +82,8 @@ class Launch(Struct, frozen=True, kw_only=True, gc=False):
 
     ``disks_gib`` begins with the root disk. ``attempts`` counts the calls that may have created an
     instance; it is raised before each call, and lowered if the call certainly had no effect. A VM
-    from before 0.8 has no ``requested``.
+    from before 0.8 has no ``requested``. A restored VM has only its root disk here: its image
+    brings the others.
     """
 
     image: str
@@ -81,6 +100,8 @@ class CloudInstance(Struct, frozen=True, kw_only=True, gc=False):
     is this VM's; ``tagged``: the instance had it. ``launch`` is None for an adopted instance.
     ``stop_loses`` says what a stop would destroy. ``as_of`` is set while the provider does not
     answer. In ``month``, the instance has run for ``run_s`` before ``running_since``.
+    ``original`` is the VM that has moved here. ``held``: that was freed again, so this one must
+    never start.
     """
 
     cloud: str
@@ -99,10 +120,16 @@ class CloudInstance(Struct, frozen=True, kw_only=True, gc=False):
     month: str = ""
     run_s: int = 0
     running_since: datetime | None = None
+    original: str = ""
+    held: bool = False
 
     @property
     def exists(self) -> bool:
         return bool(self.id) and self.state is not InstanceState.GONE
+
+    @property
+    def runs_against_hold(self) -> bool:
+        return self.held and self.state in (InstanceState.PENDING, InstanceState.RUNNING)
 
     @property
     def address_count(self) -> int:

@@ -23,6 +23,8 @@ class DiskMove(Struct, frozen=True, kw_only=True, gc=False):
     the number of the change that names the copies, and ``switching`` says that the record has it.
     ``shared``: other nodes see the new pool, so the copies must not lie over this node's copy of an
     image. ``mib_per_s`` limits the copying; 0 for no limit.
+
+    With a ``key``, the move encrypts the disk within its pool: all its files have the same copy.
     """
 
     operation: str
@@ -34,6 +36,7 @@ class DiskMove(Struct, frozen=True, kw_only=True, gc=False):
     shared: bool = False
     mib_per_s: int = 0
     switching: bool = False
+    key: str = ""
 
     @property
     def names(self) -> dict[str, str]:
@@ -53,6 +56,17 @@ class DiskMoveJournal(Struct, frozen=True, kw_only=True, tag="move_disk", gc=Fal
     change: int = 0
     copies: tuple[str, ...] = ()
     mib_per_s: int = 0
+    key: str = ""
+
+
+class EncryptJournal(Struct, frozen=True, kw_only=True, tag="encrypt", gc=False):
+    """The ``disks`` of a VM get ``key``; ``child`` is the operation of the latest, ``disk``."""
+
+    key: str
+    disks: tuple[str, ...]
+    mib_per_s: int = 0
+    disk: str = ""
+    child: str = ""
 
 
 class DiskPivot(Struct, frozen=True, kw_only=True, gc=False):

@@ -8,6 +8,7 @@ from msgspec import Struct, field
 
 from shared.model import Record
 from shared.records.ledger import Holding
+from shared.text.open_enum import OpenEnum
 
 # Each one is polled by a process of its own, of about 60 MiB.
 CLOUDS_MAX = 16
@@ -17,6 +18,8 @@ VMS_PER_CLOUD_MAX = 1000
 CREATION_ATTEMPTS_MAX = 2
 # Bounds the cloud's record: with so many unconfirmed creations, no further one begins.
 UNCONFIRMED_MAX = 200
+# Bounds the cloud's record: with so many temporary snapshots and images, no transfer begins.
+ARTIFACTS_MAX = 1200
 # The most entries in each map of a cloud.
 MAPPINGS_MAX = 200
 # The part of a limit from which people are told.
@@ -46,12 +49,41 @@ class Spent(Struct, frozen=True, gc=False):
 
 
 class Orphan(Struct, frozen=True, kw_only=True, gc=False):
-    """An instance or disk with this cluster's tag that belongs to no VM."""
+    """An instance, disk, snapshot or image with this cluster's tag that no record names."""
 
     kind: str
     id: str
     type: str
     size_gib: int = 0
+
+
+class ArtifactKind(OpenEnum):
+    """An EBS snapshot; or an AMI or a Glance image."""
+
+    SNAPSHOT = "snapshot"
+    IMAGE = "image"
+    UNKNOWN = "unknown"
+
+
+class Artifact(Struct, frozen=True, kw_only=True, gc=False):
+    """A snapshot or an image that an operation has created to transfer a disk.
+
+    ``tag`` is ``CLUSTER/OPERATION``. ``disk`` is a disk's name in an uploaded backup, or its ref at
+    an import source; an AMI has none, and no size. ``vm`` is the VM that is created from it.
+    ``problem`` is why the provider has refused its deletion.
+    """
+
+    kind: ArtifactKind
+    id: str
+    tag: str
+    disk: str = ""
+    size_gib: int = 0
+    vm: str = ""
+    problem: str = ""
+
+    @property
+    def operation(self) -> str:
+        return self.tag.partition("/")[2]
 
 
 class UnconfirmedCreation(Struct, frozen=True, kw_only=True, gc=False):
@@ -87,6 +119,7 @@ class Cloud(Record, frozen=True, kw_only=True):
     never changes. ``limits`` and ``spent`` are by tenant id. ``owners`` has, by ``KIND:NAME``, the
     tenant whose image or network a mapping was made for. While it is ``read_only``, nothing is
     changed at the provider. ``unconfirmed`` creations count against limits until they are cleared.
+    Only the snapshots and images in ``artifacts`` are ever deleted.
     """
 
     name: str
@@ -106,6 +139,7 @@ class Cloud(Record, frozen=True, kw_only=True):
     limits: dict[str, str] = field(default_factory=dict)
     spent: dict[str, Spent] = field(default_factory=dict)
     unconfirmed: tuple[UnconfirmedCreation, ...] = ()
+    artifacts: tuple[Artifact, ...] = ()
     status: CloudStatus = CloudStatus()
 
     @property

@@ -23,6 +23,7 @@ from shared.text.open_enum import OpenEnum
 
 SOURCES_MAX = 200
 IMPORTS_MAX = 5000
+CLOUD_SCHEME = "cloud://"
 Address = Annotated[str, Meta(max_length=45, pattern=r"^[0-9a-f.:]+$")]
 
 
@@ -35,7 +36,7 @@ class SourceKind(OpenEnum):
 
 
 class ImportSource(Record, frozen=True, kw_only=True):
-    """A machine outside the cluster, which the vault of ``target`` reaches by ssh or HTTPS.
+    """Another machine or a cloud, which the vault of ``target`` reaches by ssh or HTTPS.
 
     ``networks`` gives the network here for each one there, as the default of new imports.
     ``authorized_line`` lets the vault in. For vSphere, ``login`` is the id of the seed with the
@@ -55,7 +56,13 @@ class ImportSource(Record, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> SourceKind:
+        """UNKNOWN for a cloud: clients of 0.7 accept no further value."""
         return SourceKind(urlsplit(self.url).scheme)
+
+    @property
+    def cloud_name(self) -> str:
+        """The name of its cloud; empty for any other source."""
+        return self.url.removeprefix(CLOUD_SCHEME) if self.url.startswith(CLOUD_SCHEME) else ""
 
 
 class AddedNic(Struct, frozen=True, kw_only=True, gc=False):

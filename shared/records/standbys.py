@@ -56,12 +56,16 @@ class Standby(Record, frozen=True, kw_only=True):
 
 
 class StandbyDisk(Struct, frozen=True, kw_only=True, gc=False):
-    """A disk of a VM, and the pool of its copies; ``volume`` is the id of an attached one."""
+    """A disk of a VM, and the pool of its copies; ``volume`` is the id of an attached one.
+
+    The copies are encrypted with ``key``, as the disk was.
+    """
 
     name: str
     pool: str
     size_gib: int
     volume: str | None = None
+    key: str = ""
 
 
 class StandbyCopy(Struct, frozen=True, kw_only=True, gc=False):

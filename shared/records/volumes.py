@@ -20,6 +20,9 @@ class Volume(Record, frozen=True, kw_only=True):
     lost. ``outdated``: how another tool had changed the disks of its deleted VM, so that its files
     may lack the newest data; the next attach needs a confirmation. ``unconfirmed_top``: its VM was
     deleted before a node confirmed the top file, so the next attach may create that file.
+
+    Its files must be encrypted with ``key``, if it has one. ``is_encrypted`` is what their headers
+    said when a node last created or read them.
     """
 
     name: str
@@ -40,3 +43,5 @@ class Volume(Record, frozen=True, kw_only=True):
     limits: IoLimits = IoLimits()
     outdated: str = ""
     unconfirmed_top: UnconfirmedTop | None = None
+    key: str = ""
+    is_encrypted: bool = False

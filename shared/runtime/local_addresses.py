@@ -46,6 +46,12 @@ def device_with(address: IpAddress) -> str | None:
     return next(map(socket.if_indextoname, indexes), None)
 
 
+def addressed_devices() -> set[int]:
+    """Return the indexes of the devices with an address that is not link-local. Raises OSError."""
+    listed = (*_list_addresses(socket.AF_INET), *_list_addresses(socket.AF_INET6))
+    return {index for address, index in listed if not address.is_link_local}
+
+
 def _sorted(
     listed: Iterable[tuple[IpAddress, int]], skipped_prefixes: tuple[str, ...]
 ) -> tuple[str, ...]:

@@ -1,1 +1,1 @@
-"""Describes the features between two clusters."""
+"""Describes what moves VMs to other clusters and to clouds."""

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import UTC, datetime
 
+from shared.journals.cloud_moves import Moved
 from shared.parts.cloud_instance import (
     CloudDisk,
     CloudInstance,
@@ -14,6 +15,8 @@ from shared.parts.cloud_instance import (
     Requested,
 )
 from shared.records.clouds import (
+    Artifact,
+    ArtifactKind,
     Cloud,
     CloudStatus,
     InstanceType,
@@ -52,6 +55,19 @@ INSTANCE = CloudInstance(
     month="2026-01",
     run_s=60,
     running_since=AT,
+    original="vm-0",
+    held=True,
+)
+MOVED = Moved(
+    cloud="cloud-1",
+    cloud_name="amazon",
+    vm="vm-2",
+    tag="cluster-1/vm-2",
+    name="web",
+    is_created=True,
+    instance="i-2",
+    is_gone=True,
+    imported_as="vm-3",
 )
 CLOUD = Cloud(
     id="cloud-1",
@@ -86,6 +102,17 @@ CLOUD = Cloud(
             tag="cluster-1/vm-2",
             since=AT,
             instances=2,
+        ),
+    ),
+    artifacts=(
+        Artifact(
+            kind=ArtifactKind.SNAPSHOT,
+            id="snap-1",
+            tag="cluster-1/op-1",
+            disk="root",
+            size_gib=8,
+            vm="vm-1",
+            problem="it is in use",
         ),
     ),
     status=CloudStatus(

@@ -56,6 +56,7 @@ from shared.records import (
     volumes,
     webhooks,
 )
+from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
 from shared.records.identity import ApiKey
 from shared.records.node_hardware import KnownPart, NodeHardware, PartKind, WarningSign
@@ -449,9 +450,7 @@ LIBRARY: tuple[Struct, ...] = (
         created_at=AT,
     ),
     *TPM_RECORDS,
-    cloud_init.SealedSeed(
-        id="seed-1", tenant="acme", key_id="key-1", sealed=b"sealed", created_at=AT
-    ),
+    SealedSeed(id="seed-1", tenant="acme", key_id="key-1", sealed=b"sealed", created_at=AT),
     volumes.Volume(
         id="volume-1",
         name="data",
@@ -472,6 +471,8 @@ LIBRARY: tuple[Struct, ...] = (
         limits=IoLimits(iops=500, mib_per_s=50),
         outdated="disk 'data' is in /dev/vg0/data",
         unconfirmed_top=UnconfirmedTop(file="a.qcow2", epoch=2),
+        key="disk-key-1",
+        is_encrypted=True,
     ),
     *STANDBYS,
     *IMPORTS,

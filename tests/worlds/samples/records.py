@@ -47,6 +47,7 @@ from tests.worlds.samples.backups import BACKUPS
 from tests.worlds.samples.certificate import CERTIFICATE
 from tests.worlds.samples.consoles import CONSOLES
 from tests.worlds.samples.deleted import DELETED
+from tests.worlds.samples.encryption import ENCRYPTION
 from tests.worlds.samples.federation import FEDERATION
 from tests.worlds.samples.history import HISTORY
 from tests.worlds.samples.images import IMAGES
@@ -218,6 +219,7 @@ SAMPLES: tuple[Struct, ...] = (
         faults=FAULTS,
         machine=MachineEvidence(identity=MACHINE, earlier_boots=("boot-0",), last_session="boot-0"),
         record_copies={"vm-1": b"stamp"},
+        keys={"disk-key-1": b"record"},
     ),
     *RECORD_COPIES,
     protocol.TermAccepted(term=TERM),
@@ -272,6 +274,7 @@ SAMPLES: tuple[Struct, ...] = (
         machine="pc-q35-7.2",
         cpu_xml="<cpu/>",
         virtualization="kvm",
+        qemu="10.0.13",
     ),
     queries.DestinationQuestion(
         vm_id=VM.id,
@@ -385,6 +388,7 @@ SAMPLES: tuple[Struct, ...] = (
     *RECOVERY,
     *MAINTENANCE,
     CERTIFICATE,
+    *ENCRYPTION,
     *BACKUPS,
     *DELETED,
     backups.ArchivedVm(vm=VM, tenant_name="acme", tpm_state=b"state", env={"TOKEN": "t"}),

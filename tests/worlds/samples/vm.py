@@ -18,6 +18,7 @@ from shared.parts import (
     restores,
 )
 from shared.parts.deletion import Deletion
+from shared.parts.encryption.disk_keys import DiskKey
 from shared.parts.expiry import Expiry, Retention
 from shared.parts.firewall import NicFirewall, parse_rule
 from shared.parts.live import changes
@@ -25,7 +26,7 @@ from shared.parts.live.start_order import StartOrder, StartStage
 from shared.parts.membership import Probe, ProbeResult
 from shared.parts.next_size import EarlierSize, NextSize, Postponed
 from shared.records import cloud_init, images
-from tests.worlds.samples.clouds import INSTANCE
+from tests.worlds.samples.clouds import INSTANCE, MOVED
 from tests.worlds.samples.containers import NEXT_IMAGE, PROGRAM
 from tests.worlds.samples.disk_moves import DISK_MOVE, PIVOT, PIVOT_REQUEST, PIVOT_RESULT
 from tests.worlds.samples.history import FIGURES, VM_ID
@@ -181,6 +182,7 @@ VM = model.Vm(
     uefi_variables=b"entries",
     uefi_restored=True,
     old_self=OLD_SELF,
+    moved=MOVED,
     expiry=Expiry(
         until=AT,
         keep_s=3600,
@@ -287,6 +289,7 @@ VM = model.Vm(
 )
 REPORT = protocol.VmReport(
     departure=DEPARTED,
+    disk_keys=(DiskKey("root", "disk-key-1"),),
     uefi_bytes=7,
     uefi_final_sum=3406482302,
     vm_id=VM.id,
@@ -349,6 +352,7 @@ REPORT = protocol.VmReport(
 
 DESIRED = protocol.Desired(
     mark=COUNTERPART,
+    reads_headers=True,
     departure=COUNTERPART,
     stopped_generation=3,
     instance_id="vm-2",

@@ -8,29 +8,33 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
+import os
 import sys
 from asyncio.subprocess import PIPE, Process
 from pathlib import Path
 from typing import Any
-from urllib.parse import urlsplit
 
 from msgspec import msgpack
 
-from controlplane.features.clouds.port import (
-    Account,
+from controlplane.features.clouds.providers import wire
+from shared.errors import CloudNotAsked, CloudUnreachable, Overloaded
+from shared.parts.cloud_instance import Account
+from shared.providers.origins import checked_origins
+from shared.providers.port import (
+    ArtifactState,
     CloudApi,
     Identity,
     Instance,
+    NewImage,
     NewInstance,
+    NewUpload,
     PowerAction,
     Resource,
     Resources,
 )
-from controlplane.features.clouds.providers import wire
-from controlplane.features.clouds.settings import CloudSettings
-from shared.errors import CloudNotAsked, CloudUnreachable, ConfigInvalid, FieldError, Overloaded
-from shared.records.clouds import CLOUDS_MAX, InstanceType
-from shared.transport import client_tls
+from shared.providers.settings import CloudSettings
+from shared.records.clouds import CLOUDS_MAX, Artifact, ArtifactKind, InstanceType
 
 CALL_LIMIT_S = 30
 # A listing has several pages.
@@ -41,7 +45,7 @@ QUEUE_MAX = 32
 # Dry runs and replaced credentials have processes, too.
 PROCESSES_MAX = 2 * CLOUDS_MAX
 _WORKER = "controlplane.features.clouds.providers.worker"
-# The child has no PYTHONPATH; it finds this very code in its working directory.
+# The child finds this very code in its working directory.
 _CODE_ROOT = Path(__file__).parents[4]
 
 
@@ -49,7 +53,7 @@ class ProviderProcesses:
     """Implements ``Providers``. Raises ConfigInvalid with every error of the settings."""
 
     def __init__(self, settings: CloudSettings, idle_s: float = IDLE_S) -> None:
-        self._origins = _checked_origins(settings)
+        self._origins = checked_origins(settings)
         self._ca = "" if settings.ca is None else str(settings.ca.absolute())
         self._allow_http, self._idle_s = settings.allow_http, idle_s
         self._children: dict[Account, _Child] = {}
@@ -114,9 +118,11 @@ class _Child:
 
     async def _started(self) -> Process:
         if self._process is None or self._process.returncode is not None:
+            # It gets nothing else of the environment, which boto3 would read.
+            env = {"PYTHONPATH": os.pathsep.join(map(os.path.abspath, sys.path))}
             try:
                 self._process = await asyncio.create_subprocess_exec(
-                    sys.executable, "-m", _WORKER, stdin=PIPE, stdout=PIPE, env={}, cwd=_CODE_ROOT
+                    sys.executable, "-m", _WORKER, stdin=PIPE, stdout=PIPE, env=env, cwd=_CODE_ROOT
                 )
             except OSError as error:
                 raise CloudNotAsked(f"cannot start the process for a cloud: {error}") from error
@@ -172,8 +178,10 @@ class _Api:
     async def create(self, new: NewInstance) -> str:
         return msgpack.decode(await self._call("create", new), type=str)
 
-    async def power(self, instance_id: str, action: PowerAction) -> None:
-        await self._call("power", instance_id, action)
+    async def power(
+        self, instance_id: str, action: PowerAction, send_by_s: float = math.inf
+    ) -> None:
+        await self._call("power", instance_id, action, send_by_s)
 
     async def set_tag(self, instance_id: str, tag: str | None) -> None:
         await self._call("set_tag", instance_id, tag)
@@ -187,6 +195,28 @@ class _Api:
     async def serial_log(self, instance_id: str) -> bytes:
         return msgpack.decode(await self._call("serial_log", instance_id), type=bytes)
 
+    async def upload_obstacles(self, type_name: str, uefi: bool) -> tuple[str, ...]:
+        answer = await self._call("upload_obstacles", type_name, uefi)
+        return msgpack.decode(answer, type=tuple[str, ...])
+
+    async def snapshot_disks(self, instance_id: str, tag: str) -> tuple[Artifact, ...]:
+        answer = await self._call("snapshot_disks", instance_id, tag)
+        return msgpack.decode(answer, type=tuple[Artifact, ...])
+
+    async def begin_upload(self, new: NewUpload) -> Artifact:
+        return msgpack.decode(await self._call("begin_upload", new), type=Artifact)
+
+    async def register_image(self, new: NewImage) -> Artifact:
+        return msgpack.decode(await self._call("register_image", new), type=Artifact)
+
+    async def artifact(self, kind: ArtifactKind, artifact_id: str) -> ArtifactState | None:
+        answer = await self._call("artifact", kind, artifact_id)
+        found: ArtifactState | None = msgpack.decode(answer, type=ArtifactState | None)
+        return found
+
+    async def delete_artifact(self, kind: ArtifactKind, artifact_id: str) -> None:
+        await self._call("delete_artifact", kind, artifact_id)
+
     async def _call(self, method: str, *arguments: object) -> Any:
         limit_s = LIST_LIMIT_S if method in ("instances", "resources") else CALL_LIMIT_S
         call = wire.Call(method, wire.raw(arguments), limit_s)
@@ -194,21 +224,3 @@ class _Api:
         if answer.error:
             raise wire.ERRORS[answer.error](msgpack.decode(answer.value, type=str))
         return answer.value
-
-
-def _checked_origins(settings: CloudSettings) -> frozenset[tuple[str, int]]:
-    origins, errors = set(), []
-    for position, entry in enumerate(settings.hosts):
-        try:
-            parts = urlsplit(f"//{entry}")
-            origins.add((parts.hostname or "", parts.port or 443))
-        except ValueError as error:
-            errors.append(FieldError(f"/clouds/hosts/{position}", "invalid", str(error)))
-    if settings.ca is not None:
-        try:
-            client_tls.trusting(ca_file=str(settings.ca))
-        except OSError as error:
-            errors.append(FieldError("/clouds/ca", "unreadable", str(error)))
-    if errors:
-        raise ConfigInvalid("of clouds", tuple(errors))
-    return frozenset(origins)

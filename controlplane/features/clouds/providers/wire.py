@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from msgspec import Raw, Struct, msgpack
 
-from controlplane.features.clouds.port import Account
 from shared.errors import CloudNotAsked, CloudRefused, CloudThrottled, CloudUnreachable
+from shared.parts.cloud_instance import Account
 
 LENGTH_BYTES = 4
 ERRORS = {e.code: e for e in (CloudRefused, CloudNotAsked, CloudThrottled, CloudUnreachable)}

@@ -12,9 +12,6 @@ from typing import Any, get_type_hints
 
 from msgspec import msgpack
 
-from controlplane.features.clouds.port import Account, CloudApi, NewInstance
-from controlplane.features.clouds.providers.accounts import UnusableKey
-from controlplane.features.clouds.providers.transport import Transport
 from controlplane.features.clouds.providers.wire import (
     LENGTH_BYTES,
     Answer,
@@ -24,18 +21,25 @@ from controlplane.features.clouds.providers.wire import (
     raw,
 )
 from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
+from shared.parts.cloud_instance import Account
+from shared.providers.accounts import UnusableKey
+from shared.providers.port import CloudApi, NewInstance
+from shared.providers.transport import Transport
 
-_CHANGES = frozenset({"create", "power", "set_tag", "delete", "delete_disk"})
+_CHANGES = (
+    *("create", "power", "set_tag", "delete", "delete_disk"),
+    *("snapshot_disks", "begin_upload", "register_image", "delete_artifact"),
+)
 
 
 def _client(account: Account, transport: Transport) -> object:
     """Return an object with the methods of ``CloudApi``, which block."""
     if account.url.startswith("openstack:"):
-        from controlplane.features.clouds.providers.openstack import OpenStack
+        from shared.providers.openstack import OpenStack
 
         return OpenStack(account, transport)
     try:
-        from controlplane.features.clouds.providers.aws import Aws
+        from shared.providers.aws import Aws
     except ModuleNotFoundError:
         raise CloudNotAsked(
             "AWS needs boto3, which this replica lacks; install the extra `aws` on every replica: "
@@ -79,6 +83,9 @@ class Worker:
                 raise CloudRefused(f"{value[:128]!r} is not a provider's id")
             if isinstance(value, NewInstance):
                 self._transport.begin(value.send_by_s)
+        if "send_by_s" in hints:
+            *arguments, send_by_s = arguments
+            self._transport.begin(send_by_s)
         self._client = self._client or _client(self._setup.account, self._transport)
         return getattr(self._client, call.method)(*arguments)
 

@@ -1,24 +1,17 @@
-"""Translates the calls of ``CloudApi`` to Amazon EC2.
-
-boto3 builds, signs and parses the requests, and ``Transport`` sends them.
-"""
+"""Translates the calls of ``CloudApi`` to Amazon EC2."""
 
 from __future__ import annotations
 
-import os
 from collections.abc import Iterable
-from types import SimpleNamespace
-from typing import Any
 
-import boto3
-import botocore.session
-from botocore.awsrequest import AWSResponse
-from botocore.config import Config
-from botocore.exceptions import ClientError
+import botocore
 
-from controlplane.features.clouds.port import (
+from shared.errors import CloudRefused
+from shared.parts.cloud_instance import Account, CloudDisk, CloudNic, InstanceState
+from shared.providers.aws_artifacts import AwsArtifacts, type_obstacles
+from shared.providers.aws_calls import Json, Refusal, only, tags_of
+from shared.providers.port import (
     TAG,
-    Account,
     Identity,
     Instance,
     NewInstance,
@@ -27,17 +20,11 @@ from controlplane.features.clouds.port import (
     Resources,
     ResourceType,
 )
-from controlplane.features.clouds.providers.accounts import credentials_of
-from controlplane.features.clouds.providers.transport import (
+from shared.providers.transport import (
     Transport,
-    check_account,
     public_message,
 )
-from shared.errors import CloudNotAsked, CloudRefused, CloudThrottled, CloudUnreachable
-from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
 from shared.records.clouds import InstanceType
-
-Json = dict[str, Any]
 
 DISK_TYPE = "gp3"
 _STATES = {
@@ -55,8 +42,6 @@ _MANAGERS = {
     "karpenter.sh/nodepool": "the Karpenter node pool",
 }
 _INSTANCE_STORE = "the data on its instance store"
-_THROTTLED = ("RequestLimitExceeded", "Throttling", "RequestThrottled")
-_LOGIN_FAILED = ("AuthFailure", "InvalidClientTokenId", "SignatureDoesNotMatch", "RequestExpired")
 _NO_INSTANCE = ("InvalidInstanceID.NotFound", "InvalidInstanceID.Malformed")
 _NO_DISK = ("InvalidVolume.NotFound",)
 # Dry runs that need no existing resource.
@@ -77,26 +62,9 @@ _UNTESTED = (
 )
 
 
-class _Refused(CloudRefused):
-    def __init__(self, aws_code: str, message: str) -> None:
-        super().__init__(message)
-        self.aws_code = aws_code
-
-
-class Aws:
+class Aws(AwsArtifacts):
     def __init__(self, account: Account, transport: Transport) -> None:
-        self._account, self._transport = account, transport
-        key, core = credentials_of("aws", account.key), botocore.session.Session()
-        for name in ("config_file", "credentials_file"):
-            core.set_config_variable(name, os.devnull)
-        session = boto3.Session(key.id, key.secret, None, account.region, core)
-        session.events.register("before-send", self._send)
-        config = Config(retries={"total_max_attempts": 1})
-        self._sts, self._ec2 = (
-            session.client(service, endpoint_url=account.endpoint or None, config=config)
-            for service in ("sts", "ec2")
-        )
-        self._account_id = ""
+        super().__init__(account, transport)
         # Neither an instance type nor an AMI ever changes.
         self._types: dict[str, Json] = {}
         self._images: dict[str, Json] = {}
@@ -106,8 +74,8 @@ class Aws:
         missing, untested = [], list(_UNTESTED)
         for action, arguments in _PROBES.items():
             try:
-                self._call(botocore.xform_name(action), DryRun=True, **arguments)
-            except _Refused as error:
+                self.call(botocore.xform_name(action), DryRun=True, **arguments)
+            except Refusal as error:
                 if error.aws_code in ("UnauthorizedOperation", "AccessDenied"):
                     missing.append(action)
                 elif error.aws_code != "DryRunOperation":
@@ -120,15 +88,15 @@ class Aws:
         )
 
     def instances(self) -> tuple[Instance, ...]:
-        groups = self._list("describe_instances", "Reservations", MaxResults=1000)
+        groups = self.listed("describe_instances", "Reservations", MaxResults=1000)
         found = {item["InstanceId"]: item for group in groups for item in group["Instances"]}
-        volumes = self._list("describe_volumes", "Volumes", MaxResults=500) if found else []
+        volumes = self.listed("describe_volumes", "Volumes", MaxResults=500) if found else []
         return self._described(list(found.values()), volumes)
 
     def instance(self, instance_id: str) -> Instance | None:
-        groups = self._by_id("describe_instances", _NO_INSTANCE, InstanceIds=[instance_id])
+        groups = self.by_id("describe_instances", _NO_INSTANCE, InstanceIds=[instance_id])
         items = [item for group in groups.get("Reservations", ()) for item in group["Instances"]]
-        if (item := _only(items, "InstanceId", instance_id)) is None:
+        if (item := only(items, "InstanceId", instance_id)) is None:
             return None
         return self._described([item], self._volumes_of(instance_id))[0]
 
@@ -141,15 +109,19 @@ class Aws:
             (ResourceType.ADDRESS, "describe_addresses", "Addresses", {}),
         ):
             try:
-                listed = self._list(method, key, **arguments)
+                listed = self.listed(method, key, **arguments)
                 items += [_resource(kind, i) for i in listed if i.get("State") != "deleted"]
             except CloudRefused as error:
                 unlisted[kind] = str(error)
+        try:
+            items += self._tagged_images()
+        except CloudRefused as error:
+            unlisted.setdefault(ResourceType.SNAPSHOT, str(error))
         return Resources(tuple(items), unlisted)
 
     def disk(self, disk_id: str) -> Resource | None:
-        answer = self._by_id("describe_volumes", _NO_DISK, VolumeIds=[disk_id])
-        item = _only(answer.get("Volumes", []), "VolumeId", disk_id)
+        answer = self.by_id("describe_volumes", _NO_DISK, VolumeIds=[disk_id])
+        item = only(answer.get("Volumes", []), "VolumeId", disk_id)
         if item is None or item["State"] == "deleted":
             return None
         return _resource(ResourceType.DISK, item)
@@ -162,7 +134,7 @@ class Aws:
         self._load_types([new.type])
         tags = [{"Key": TAG, "Value": new.tag}, {"Key": "Name", "Value": new.name}]
         is_burstable = self._types.get(new.type, {}).get("BurstablePerformanceSupported")
-        answer = self._call(
+        answer = self.call(
             "run_instances",
             ClientToken=new.token,
             ImageId=new.image,
@@ -172,7 +144,7 @@ class Aws:
             NetworkInterfaces=_interfaces(new.nics),
             BlockDeviceMappings=_mappings(self._image(new.image), new.disks_gib),
             TagSpecifications=[{"ResourceType": r, "Tags": tags} for r in ("instance", "volume")],
-            UserData=new.user_data,
+            **({"UserData": new.user_data} if new.user_data else {}),
             MetadataOptions={"HttpTokens": "required", "HttpEndpoint": "enabled"},
             InstanceInitiatedShutdownBehavior="stop",
             # The default of T3 and T4g, unlimited, is billed for CPU time above the baseline.
@@ -187,31 +159,40 @@ class Aws:
             PowerAction.STOP: ("stop_instances", {"Force": True, "SkipOsShutdown": True}),
             PowerAction.REBOOT: ("reboot_instances", {}),
         }[action]
-        self._call(method, InstanceIds=[instance_id], **arguments)
+        self.call(method, InstanceIds=[instance_id], **arguments)
 
     def set_tag(self, instance_id: str, tag: str | None) -> None:
         if tag is not None:
-            self._call("create_tags", Resources=[instance_id], Tags=[{"Key": TAG, "Value": tag}])
+            self.call("create_tags", Resources=[instance_id], Tags=[{"Key": TAG, "Value": tag}])
         elif (found := self.instance(instance_id)) is not None and TAG in found.tags:
             old, attached = found.tags[TAG], {disk.id for disk in found.disks}
             disks = {
-                v["VolumeId"] for v in self._volumes_of(instance_id) if _tags(v).get(TAG) == old
+                v["VolumeId"] for v in self._volumes_of(instance_id) if tags_of(v).get(TAG) == old
             }
             resources = [instance_id, *sorted(disks & attached)]
-            self._call("delete_tags", Resources=resources, Tags=[{"Key": TAG, "Value": old}])
+            self.call("delete_tags", Resources=resources, Tags=[{"Key": TAG, "Value": old}])
 
     def delete(self, instance_id: str) -> None:
-        self._by_id("terminate_instances", _NO_INSTANCE, InstanceIds=[instance_id])
+        self.by_id("terminate_instances", _NO_INSTANCE, InstanceIds=[instance_id])
 
     def delete_disk(self, disk_id: str) -> None:
-        self._by_id("delete_volume", _NO_DISK, VolumeId=disk_id)
+        self.by_id("delete_volume", _NO_DISK, VolumeId=disk_id)
 
     def serial_log(self, instance_id: str) -> bytes:
         # Only Nitro instances have the latest output.
         unsupported = ("UnsupportedOperation",)
-        answer = self._by_id("get_console_output", unsupported, InstanceId=instance_id, Latest=True)
-        answer = answer or self._call("get_console_output", InstanceId=instance_id)
+        answer = self.by_id("get_console_output", unsupported, InstanceId=instance_id, Latest=True)
+        answer = answer or self.call("get_console_output", InstanceId=instance_id)
         return str(answer.get("Output", "")).encode()
+
+    def upload_obstacles(self, type_name: str, uefi: bool) -> tuple[str, ...]:
+        if (size := self.type_item(type_name)) is None:
+            return (f"the instance type {type_name} does not exist here: map another one",)
+        return (*type_obstacles(size, uefi), *self._permission_obstacles())
+
+    def type_item(self, name: str) -> Json | None:
+        self._load_types([name])
+        return self._types.get(name)
 
     def _described(self, items: list[Json], volumes: list[Json]) -> tuple[Instance, ...]:
         self._load_types(item["InstanceType"] for item in items)
@@ -220,104 +201,25 @@ class Aws:
 
     def _volumes_of(self, instance_id: str) -> list[Json]:
         attached = [{"Name": "attachment.instance-id", "Values": [instance_id]}]
-        return self._list("describe_volumes", "Volumes", Filters=attached)
+        return self.listed("describe_volumes", "Volumes", Filters=attached)
 
     def _load_types(self, names: Iterable[str]) -> None:
         # With a filter, a name that does not exist is no error. It takes at most 200 values.
         unknown = sorted(set(names) - self._types.keys())
         for start in range(0, len(unknown), 100):
             named = [{"Name": "instance-type", "Values": unknown[start : start + 100]}]
-            listed = self._list("describe_instance_types", "InstanceTypes", Filters=named)
+            listed = self.listed("describe_instance_types", "InstanceTypes", Filters=named)
             self._types |= {item["InstanceType"]: item for item in listed}
 
     def _image(self, image_id: str) -> Json:
         if image_id not in self._images:
-            listed = self._list("describe_images", "Images", ImageIds=[image_id])
-            if (image := _only(listed, "ImageId", image_id)) is None:
+            listed = self.listed("describe_images", "Images", ImageIds=[image_id])
+            if (image := only(listed, "ImageId", image_id)) is None:
                 raise CloudRefused(f"the image {image_id} does not exist in this region")
             if image.get("State") != "available" or image.get("RootDeviceType") != "ebs":
                 raise CloudRefused(f"the image {image_id} is not an available, EBS-backed AMI")
             self._images[image_id] = image
         return self._images[image_id]
-
-    def _list(self, method: str, key: str, **arguments: Any) -> list[Json]:
-        items: list[Json] = []
-        while True:
-            page = self._call(method, **arguments)
-            items += page[key]
-            if not page.get("NextToken"):
-                return items
-            arguments["NextToken"] = page["NextToken"]
-
-    def _by_id(self, method: str, absent: tuple[str, ...], **arguments: Any) -> Json:
-        """Make a call; return nothing if it is refused with one of the codes in ``absent``."""
-        try:
-            return self._call(method, **arguments)
-        except _Refused as error:
-            if error.aws_code in absent:
-                return {}
-            raise
-
-    def _call(self, method: str, **arguments: Any) -> Json:
-        self._log_in()
-        try:
-            return dict(getattr(self._ec2, method)(**arguments))
-        except ClientError as error:
-            raise _translated(error.response) from None
-
-    def _log_in(self) -> None:
-        """Compare the account, once: an access key never moves to another one."""
-        if self._account_id:
-            return
-        self._transport.check(self._sts.meta.endpoint_url, self._ec2.meta.endpoint_url)
-        try:
-            found = self._sts.get_caller_identity()["Account"]
-        except ClientError as error:
-            failure = _translated(error.response)
-            if isinstance(failure, CloudRefused):
-                failure = CloudNotAsked(f"the login failed: {failure}")
-            raise failure from None
-        check_account(self._account.id, found)
-        self._account_id = found
-
-    def _send(self, request: Any, event_name: str, **_: object) -> Any:
-        action = event_name.rpartition(".")[2]
-        headers = {k: v.decode() if isinstance(v, bytes) else v for k, v in request.headers.items()}
-        body = request.body.encode() if isinstance(request.body, str) else request.body
-        changes = not action.startswith(("Describe", "Get"))
-        reply = self._transport.send(request.method, request.url, headers, body, changes)
-        # boto3 takes any well-formed XML, such as a proxy's page, for an empty result.
-        if (f"<{action}Response" if reply.status == 200 else "<Code>").encode() not in reply.body:
-            raise CloudUnreachable(f"the answer (HTTP {reply.status}) is not one of AWS")
-        content = SimpleNamespace(stream=lambda: [reply.body])
-        return AWSResponse(request.url, reply.status, reply.headers, content)
-
-
-def _translated(response: Json) -> CloudRefused | CloudUnreachable:
-    code, message = (response["Error"].get(part) or "" for part in ("Code", "Message"))
-    text, status = public_message(code, message), response["ResponseMetadata"]["HTTPStatusCode"]
-    if code.startswith(_THROTTLED):
-        return CloudThrottled(text)
-    # AuthFailure is also the code for another account's private AMI.
-    if code in _LOGIN_FAILED and not message.startswith("Not authorized for"):
-        return CloudNotAsked(f"the login failed: {text}")
-    # A lack of capacity is HTTP 500. A mismatch proves that the token has created an instance.
-    is_refusal = 400 <= status < 500 or code.removeprefix("Server.").startswith("Insufficient")
-    if code and is_refusal and code != "IdempotentParameterMismatch":
-        return _Refused(code, text)
-    return CloudUnreachable(text)
-
-
-def _only(items: list[Json], key: str, wanted: str) -> Json | None:
-    """Return the item that was asked for by its id; None if the answer is empty."""
-    found = next((item for item in items if item[key] == wanted), None)
-    if items and found is None:
-        raise CloudUnreachable(f"the provider was asked for {wanted}, and described others")
-    return found
-
-
-def _tags(item: Json) -> dict[str, str]:
-    return {tag["Key"]: tag.get("Value", "") for tag in item.get("Tags", ())}
 
 
 def _type(item: Json) -> InstanceType:
@@ -331,7 +233,7 @@ def _type(item: Json) -> InstanceType:
 
 
 def _instance(item: Json, type_item: Json, volumes: dict[str, Json]) -> Instance:
-    tags, size = _tags(item), _type(type_item)
+    tags, size = tags_of(item), _type(type_item)
     state = _STATES.get(item["State"]["Name"], InstanceState.UNKNOWN)
     nics = item.get("NetworkInterfaces", ())
     ips = [ip for nic in nics for ip in nic.get("PrivateIpAddresses", ())]
@@ -365,9 +267,16 @@ def _instance(item: Json, type_item: Json, volumes: dict[str, Json]) -> Instance
         ),
         addresses=tuple(dict.fromkeys(filter(None, (*private, *public, *ipv6)))),
         public_addresses=tuple(dict.fromkeys(filter(None, public))),
-        managed_by=next((f"{what} {tags[k]}" for k, what in _MANAGERS.items() if k in tags), ""),
+        managed_by=manager_of(item),
         stop_loses=stop_loses,
+        image=item.get("ImageId", ""),
     )
+
+
+def manager_of(item: Json) -> str:
+    """Return the service that would replace an instance; empty if there is none."""
+    tags = tags_of(item)
+    return next((f"{what} {tags[k]}" for k, what in _MANAGERS.items() if k in tags), "")
 
 
 def _reason(reason: Json) -> str:
@@ -379,7 +288,7 @@ def _reason(reason: Json) -> str:
 
 
 def _resource(kind: ResourceType, item: Json) -> Resource:
-    tags = _tags(item)
+    tags = tags_of(item)
     attached = next(iter(item.get("Attachments", ())), item)
     return Resource(
         kind=kind,

@@ -14,34 +14,22 @@ Each call raises one of these, and does not retry by itself:
 from __future__ import annotations
 
 import enum
+import math
 from typing import Protocol
 
 from msgspec import Struct
 
 from shared.errors import CloudNotAsked
-from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
-from shared.records.clouds import InstanceType
+from shared.parts.cloud_instance import Account, CloudDisk, CloudNic, InstanceState
+from shared.records.clouds import Artifact, ArtifactKind, InstanceType
 
-# The key of the tag whose value is ``CLUSTER/VM``, both as ids.
+# The key of the tag whose value is ``CLUSTER/VM``, both as ids; on an artifact it is
+# ``CLUSTER/OPERATION``.
 TAG = "novacron"
-
-
-class Account(Struct, frozen=True, kw_only=True):
-    """All that a provider needs for a call. ``key`` is the text of the credentials file.
-
-    ``url`` is ``aws://REGION`` or ``openstack://HOST/v3``. ``endpoint`` is a URL that replaces the
-    provider's own, for an emulator or a private endpoint. Unless ``id`` is empty, no call is made
-    with credentials of another account.
-    """
-
-    url: str
-    region: str
-    endpoint: str = ""
-    id: str = ""
-    key: str
-
-    def __repr__(self) -> str:
-        return f"Account({self.url!r}, …)"  # the key stays out of logs
+# The key of the tag with which an import marks a stopped instance. No provider enforces it.
+LOCK_TAG = "novacron-import"
+# The ``type`` of a listed snapshot that is an AMI or a Glance image.
+IMAGE_TYPE = "image"
 
 
 class Identity(Struct, frozen=True, kw_only=True):
@@ -62,6 +50,7 @@ class Instance(Struct, frozen=True, kw_only=True, gc=False):
     request that created it, if the provider returns that: tags can be copied. ``addresses`` has
     the private ones first. ``managed_by`` names a service that would replace it, such as an
     autoscaling group. ``stop_loses`` says what a stop would destroy, such as an instance store.
+    ``image`` is the id of the one that it was created from.
     """
 
     id: str
@@ -78,6 +67,7 @@ class Instance(Struct, frozen=True, kw_only=True, gc=False):
     public_addresses: tuple[str, ...] = ()
     managed_by: str = ""
     stop_loses: str = ""
+    image: str = ""
 
     @property
     def is_ending(self) -> bool:
@@ -133,6 +123,36 @@ class NewInstance(Struct, frozen=True, kw_only=True):
         return f"NewInstance({self.name!r}, …)"  # user data stays out of logs
 
 
+class NewUpload(Struct, frozen=True, kw_only=True):
+    """An empty, encrypted EBS snapshot or an empty, private Glance image, for the vault to fill.
+
+    Requests with the same ``tag`` and ``disk`` return the same one.
+    """
+
+    tag: str
+    disk: str
+    size_gib: int
+    uefi: bool
+
+
+class NewImage(Struct, frozen=True, kw_only=True):
+    """An AMI of complete snapshots; the first is its root disk. Requests with the same ``tag``
+    return the same one.
+    """
+
+    tag: str
+    snapshots: tuple[Artifact, ...]
+    uefi: bool
+
+
+class ArtifactState(Struct, frozen=True, kw_only=True):
+    """``tag`` is the value of ``TAG``. ``failure`` is why it will never be ready."""
+
+    tag: str
+    is_ready: bool = False
+    failure: str = ""
+
+
 class PowerAction(enum.StrEnum):
     START = "start"
     SHUTDOWN = "shutdown"
@@ -156,7 +176,10 @@ class CloudApi(Protocol):
         ...
 
     async def resources(self) -> Resources:
-        """Return the account's disks, snapshots and reserved addresses."""
+        """Return the account's disks, snapshots and reserved addresses.
+
+        Its images that have ``TAG`` are listed as snapshots of ``IMAGE_TYPE``.
+        """
         ...
 
     async def disk(self, disk_id: str) -> Resource | None:
@@ -171,8 +194,13 @@ class CloudApi(Protocol):
         """Create an instance, and return its id."""
         ...
 
-    async def power(self, instance_id: str, action: PowerAction) -> None:
-        """Request a change of power; succeeds also if the instance already has that state."""
+    async def power(
+        self, instance_id: str, action: PowerAction, send_by_s: float = math.inf
+    ) -> None:
+        """Request a change of power; succeeds also if the instance already has that state.
+
+        ``send_by_s`` is as in ``NewInstance``.
+        """
         ...
 
     async def set_tag(self, instance_id: str, tag: str | None) -> None:
@@ -188,6 +216,31 @@ class CloudApi(Protocol):
         ...
 
     async def serial_log(self, instance_id: str) -> bytes: ...
+
+    async def upload_obstacles(self, type_name: str, uefi: bool) -> tuple[str, ...]:
+        """Return why an uploaded x86-64 disk could not run as an instance type; changes nothing.
+
+        Each is a sentence with a remedy. One of them names all missing permissions.
+        """
+        ...
+
+    async def snapshot_disks(self, instance_id: str, tag: str) -> tuple[Artifact, ...]:
+        """Begin snapshots of all disks of an instance, at one moment. Not idempotent."""
+        ...
+
+    async def begin_upload(self, new: NewUpload) -> Artifact: ...
+
+    async def register_image(self, new: NewImage) -> Artifact:
+        """Only AWS needs this: a Glance image is bootable as it is."""
+        ...
+
+    async def artifact(self, kind: ArtifactKind, artifact_id: str) -> ArtifactState | None:
+        """Return its state; None only if the provider says that it does not exist."""
+        ...
+
+    async def delete_artifact(self, kind: ArtifactKind, artifact_id: str) -> None:
+        """Delete it; succeeds also if it does not exist, and is refused while it is in use."""
+        ...
 
 
 class Providers(Protocol):

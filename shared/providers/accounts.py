@@ -14,9 +14,8 @@ from urllib.parse import urlsplit
 
 from msgspec import Struct
 
-from controlplane.features.clouds.port import Account
 from shared.errors import FieldError, ValidationFailed
-from shared.parts.cloud_instance import CloudNic
+from shared.parts.cloud_instance import Account, CloudNic
 
 # Raw bytes. Nova accepts 65,535 characters of base64.
 USER_DATA_MAX: dict[str, int] = {"aws": 16_384, "openstack": 49_149}
@@ -26,6 +25,10 @@ _AWS_REGION = re.compile(r"[a-z]{2,4}(-[a-z]+)+-[0-9]{1,2}")
 _HOST = r"(\[[0-9a-f:.]+\]|[a-z0-9]([a-z0-9._-]*[a-z0-9])?)(:[0-9]{1,5})?"
 _URL = re.compile(rf"(openstack|https?)://{_HOST}(/[\w.~/-]*)?", re.ASCII | re.IGNORECASE)
 _ASSIGNMENT = re.compile(r"^\s*(?:export\s+)?(\w+)\s*=[ \t]*(.*?)\s*$", re.MULTILINE)
+_YAML_COMMENT = re.compile(r"^\s*#.*", re.MULTILINE)
+_YAML_FIELD = re.compile(
+    r"""(application_credential_\w+)["']?\s*:\s*(?:("(?:\\.|[^"])*")|'((?:''|[^'])*)'|([^\s,}]+))"""
+)
 _UUID = re.compile(r"[0-9a-f]{8}(-?[0-9a-f]{4}){3}-?[0-9a-f]{12}", re.IGNORECASE)
 
 
@@ -177,8 +180,14 @@ def _openrc_fields(text: str) -> dict[str, Any]:
 
 
 def _clouds_yaml_fields(text: str) -> dict[str, Any]:
-    import yaml
-
+    try:
+        import yaml
+    except ModuleNotFoundError:
+        # A vault has no YAML parser. It gets only files that a replica has accepted.
+        return {
+            name: json.loads(double) if double else single.replace("''", "'") or plain
+            for name, double, single, plain in _YAML_FIELD.findall(_YAML_COMMENT.sub("", text))
+        }
     try:
         # Every value stays text, also a secret that consists of digits.
         document = yaml.load(text, yaml.BaseLoader)

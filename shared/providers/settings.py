@@ -1,4 +1,4 @@
-"""Defines which hosts of cloud providers a replica may call."""
+"""Defines which hosts of cloud providers a replica or a vault may call."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """Sends every HTTP request to a provider: only to allowed hosts, without proxies or redirects.
 
 Each request has a new connection. A failure to connect then proves that nothing was sent, which a
-failure on a reused connection does not.
+failure on a reused connection does not. Only requests that may be repeated reuse one.
 """
 
 from __future__ import annotations
@@ -9,8 +9,7 @@ from __future__ import annotations
 import http.client
 import math
 import re
-from collections.abc import Mapping
-from contextlib import closing
+from collections.abc import Callable, Iterable, Mapping
 from urllib.parse import urlsplit
 
 from msgspec import Struct
@@ -25,6 +24,8 @@ READ_S = 60
 # A page of 1,000 instances has about 6 MiB.
 ANSWER_BYTES_MAX = 64 * MIB
 MESSAGE_CHARACTERS_MAX = 500
+REPLICA, VAULT = "replica", "vault"
+_CONFIGURATIONS = {REPLICA: "every replica's configuration", VAULT: "its vault.toml"}
 _PORTS = {"https": 443, "http": 80}
 # Encoded authorization messages, ARNs, access key ids, AWS accounts, and Keystone's ids.
 _PRIVATE = re.compile(
@@ -41,11 +42,18 @@ class Reply(Struct, frozen=True):
     body: bytes
 
 
+class NotConnected(CloudNotAsked):
+    """Unlike a forbidden host or a failed login, this may pass by itself."""
+
+
 class Transport:
     """``changing``: a request that may change something has been sent since ``begin``."""
 
-    def __init__(self, origins: frozenset[tuple[str, int]], ca: str, allow_http: bool) -> None:
-        self._origins, self._allow_http = origins, allow_http
+    def __init__(
+        self, origins: frozenset[tuple[str, int]], ca: str, allow_http: bool, caller: str = REPLICA
+    ) -> None:
+        self._origins, self._allow_http, self._caller = origins, allow_http, caller
+        self._idle: dict[tuple[str, int], list[http.client.HTTPConnection]] = {}
         self._tls = client_tls.trusting()
         if ca:
             self._tls.load_verify_locations(ca)
@@ -59,17 +67,17 @@ class Transport:
     def check(self, *urls: str) -> None:
         """Raise CloudNotAsked, which names all missing hosts, unless the URLs may be called."""
         missing = {_entry(url): url for url in urls if _origin(url) not in self._origins}
+        section = f"[clouds] of {_CONFIGURATIONS[self._caller]}"
         if missing:
             raise CloudNotAsked(
-                f"this replica may not call {' and '.join(missing)}; "
-                "add to `hosts` in [clouds] of every replica's configuration: "
-                + ", ".join(f'"{entry}"' for entry in missing)
+                f"this {self._caller} may not call {' and '.join(missing)}; "
+                f"add to `hosts` in {section}: " + ", ".join(f'"{entry}"' for entry in missing)
             )
         for url in urls:
             if urlsplit(url).scheme != "https" and not self._allow_http:
                 raise CloudNotAsked(
                     f"{_entry(url)} would be called without TLS; use https, or set `allow_http` "
-                    "in [clouds] of every replica's configuration"
+                    f"in {section}"
                 )
 
     def send(
@@ -77,28 +85,46 @@ class Transport:
         method: str,
         url: str,
         headers: Mapping[str, str],
-        body: bytes | None,
+        body: bytes | Iterable[bytes] | None,
         changes: bool,
         *,
         takes_choices: bool = False,
+        reuses: bool = False,
+        sink: Callable[[bytes], None] | None = None,
     ) -> Reply:
-        """With ``takes_choices``, the status 300 is an answer, and no redirect."""
+        """With ``takes_choices``, the status 300 is an answer, and no redirect.
+
+        ``sink`` gets the body of a 200 in pieces, and must not raise OSError. Several threads may
+        send at once.
+        """
         self.check(url)
         parts, name = urlsplit(url), _entry(url)
-        with closing(self._connect(url)) as connection:
+        idle = self._idle.setdefault(_origin(url), []) if reuses else []
+        try:
+            connection = idle.pop()
+        except IndexError:
+            connection = self._connect(url)
+        is_kept = False
+        try:
             if self.clock.boottime_s() > self._send_by_s:
                 raise CloudNotAsked("the request was not sent, because its deadline had passed")
             self.changing |= changes
-            try:
-                target = parts._replace(scheme="", netloc="").geturl() or "/"
-                connection.request(method, target, body, headers)
-                with connection.getresponse() as response:
-                    data = response.read(ANSWER_BYTES_MAX)
-                    if response.length or response.read(1):
-                        raise CloudUnreachable(f"the answer of {name} is incomplete or too large")
-            except (OSError, http.client.HTTPException) as error:
-                reason = error if isinstance(error, OSError) else "it is not valid HTTP"
-                raise CloudUnreachable(f"no answer from {name}: {reason}") from None
+            target = parts._replace(scheme="", netloc="").geturl() or "/"
+            with _request(connection, method, target, body, headers) as response:
+                while sink and response.status == 200 and (piece := response.read(MIB)):
+                    sink(piece)
+                data = response.read(ANSWER_BYTES_MAX)
+                if response.length or response.read(1):
+                    raise CloudUnreachable(f"the answer of {name} is incomplete or too large")
+            is_kept = reuses and not response.will_close
+        except (OSError, http.client.HTTPException) as error:
+            reason = error if isinstance(error, OSError) else "it is not valid HTTP"
+            raise CloudUnreachable(f"no answer from {name}: {reason}") from None
+        finally:
+            if is_kept:
+                idle.append(connection)
+            else:
+                connection.close()
         reply = Reply(response.status, {k.lower(): v for k, v in response.getheaders()}, data)
         if reply.status == 429:
             raise CloudThrottled(f"{name} limits the rate of requests")
@@ -123,9 +149,25 @@ class Transport:
             connection.connect()
         except OSError as error:
             connection.close()
-            raise CloudNotAsked(f"cannot connect to {_entry(url)}: {error}") from None
+            raise NotConnected(f"cannot connect to {_entry(url)}: {error}") from None
         connection.sock.settimeout(READ_S)
         return connection
+
+
+def _request(
+    connection: http.client.HTTPConnection,
+    method: str,
+    target: str,
+    body: bytes | Iterable[bytes] | None,
+    headers: Mapping[str, str],
+) -> http.client.HTTPResponse:
+    try:
+        connection.request(method, target, body, headers)
+    except ConnectionError:
+        # A server that refuses a long body answers, and closes, before it has read it.
+        if body is None or isinstance(body, bytes):
+            raise
+    return connection.getresponse()
 
 
 def public_message(code: str, message: str) -> str:

@@ -1,0 +1,1 @@
+"""Parts of records and messages about encrypted disks."""

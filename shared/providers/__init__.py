@@ -1,0 +1,1 @@
+"""Calls cloud providers, for replicas and for vaults."""
