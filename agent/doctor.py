@@ -19,7 +19,7 @@ from collections.abc import Collection, Iterable, Iterator, Mapping
 from datetime import datetime
 from pathlib import Path
 
-from agent import files_unit
+from agent import files_unit, pool_checks
 from agent.config import AgentConfig, OvnConfig, TlsConfig
 from agent.enrolment.identity_files import QEMU_KEYS, QEMU_TLS_FILES, IdentityFiles, Validity
 from agent.enrolment.renewal import LOG_ERROR_AT
@@ -116,6 +116,7 @@ def examine(config: AgentConfig, now: datetime) -> Iterator[Finding]:
     yield qemu_group(config.state_dir)
     yield vault_sockets()
     yield from files_unit.examine(config.relay.files_socket, config.hypervisor)
+    yield from pool_checks.examine(config.hypervisor)
     for address in config.controlplane:
         yield replica(address, config.tls)
 

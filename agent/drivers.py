@@ -88,6 +88,7 @@ def open_driver(config: AgentConfig, boot_id: str, clock: Clock, rng: random.Ran
         pool_roots=tuple(map(Path, hypervisor.pool_roots)),
         disk_leases=bool(hypervisor.shared_pools) if leases is None else leases,
         pools_file=config.state_dir / "recorded-pools.json",
+        files_socket=config.relay.files_socket,
         console_pool=hypervisor.console_pool,
         image_pool=hypervisor.image_pool,
         mounts_file=config.state_dir / "pools.json",

@@ -575,6 +575,7 @@ def _with_made_move(facts: VmFacts, written: str) -> VmFacts:
         if other not in others
         for file in other.files
     )
-    made = replace(move, files=(*earlier, *move.files)[-MOVED_FILES_MAX:])
+    key = move.key or next((other.key for other in facts.made_moves if other not in others), "")
+    made = replace(move, files=(*earlier, *move.files)[-MOVED_FILES_MAX:], key=key)
     begun = _without_move(facts.begun_moves, move.operation)
     return replace(facts, begun_moves=begun, made_moves=(*others, made))

@@ -47,18 +47,23 @@ def examine(
         yield warning(SUBJECT, detail, f"systemctl start novacron-files.socket; or {INSTALL}")
         return
     try:
-        defined = _defined_pools(definitions)
+        pools = node_pools(hypervisor, definitions)
     except PermissionError:
         yield unchecked(SUBJECT, "only root may list libvirt's pools", "run the command with sudo")
         return
+    findings = [finding for name in pools if (finding := _try_pool(path, name, pools[name]))]
+    yield from findings or [well(SUBJECT, "novacron-files.socket serves all pools")]
+
+
+def node_pools(hypervisor: HypervisorConfig, definitions: Path) -> dict[str, Path]:
+    """Return the directories of libvirt's pools that NovaCron may use. Raises PermissionError."""
+    defined = _defined_pools(definitions)
     own = _own_pools(hypervisor, defined)
-    findings = [
-        finding
+    return {
+        name: directory
         for name, directory in sorted(defined.items())
         if name in own or any(map(directory.is_relative_to, hypervisor.pool_roots))
-        if (finding := _try_pool(path, name, directory))
-    ]
-    yield from findings or [well(SUBJECT, "novacron-files.socket serves all pools")]
+    }
 
 
 def _try_pool(path: Path, name: str, directory: Path) -> Finding | None:

@@ -9,8 +9,12 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from msgspec import Struct
+
+if TYPE_CHECKING:
+    from agent.device_use import PciUse
 
 PCI_DIR = Path("/sys/bus/pci/devices")
 # libvirt refuses PCI devices without it. An agent under systemd cannot see it.
@@ -30,18 +34,23 @@ class DeviceFault(Struct, frozen=True):
 
 
 def find_faults(
-    devices: Mapping[str, tuple[str, ...]], pci_dir: Path = PCI_DIR
+    devices: Mapping[str, tuple[str, ...]], pci_dir: Path = PCI_DIR, root: Path = Path("/")
 ) -> dict[str, DeviceFault]:
     """Return the faults by address; ``devices`` are the configured addresses by name.
 
     VFIO gives a guest whole IOMMU groups. So no other device of the group may be in use by a driver
     of the node, and of two configured devices in one group only the first counts.
     """
+    if not any(devices.values()):
+        return {}
+    from agent.device_use import PciUse
+
+    use = PciUse(root)
     faults: dict[str, DeviceFault] = {}
     first_of_group: dict[Path, str] = {}
     for address in (each for addresses in devices.values() for each in addresses):
         try:
-            fault = _fault_of(pci_dir, address)
+            fault = _fault_of(pci_dir, address) or _use_fault(pci_dir / address, use)
         except OSError as error:  # such as a device that is being removed
             fault = DeviceFault(f"it cannot be read ({error.strerror})", "see lspci -D")
         if fault is None:
@@ -66,6 +75,20 @@ def disk_controllers(pci_dir: Path = PCI_DIR) -> frozenset[str]:
             if (device / "class").read_text().startswith(_DISK_CLASS):
                 found.add(device.name)
     return frozenset(found)
+
+
+def disk_fault(used: str) -> DeviceFault:
+    remedy = "unmount it, and stop any swap, LVM, RAID, LUKS or ZFS pool on it (see lsblk)"
+    return DeviceFault(f"this node uses its disk ({used})", remedy)
+
+
+def _use_fault(device: Path, use: PciUse) -> DeviceFault | None:
+    if disks := ", ".join(use.disks(device)):
+        return disk_fault(disks)
+    if nics := ", ".join(use.nics(device)):
+        remedy = "remove its addresses, routes and VLANs, and take it out of any bridge or bond"
+        return DeviceFault(f"this node uses its network interface ({nics})", remedy)
+    return None
 
 
 def _fault_of(pci_dir: Path, address: str) -> DeviceFault | None:

@@ -103,8 +103,11 @@ class NodeCopies:
         return vm_id not in self._unwritten
 
     async def answer(self, query: Query) -> bytes:
-        """Return a VM's packed copy; empty without one, so that the others are still read."""
-        if query.vm_id not in self.stamps:
+        """Return a VM's packed copy; empty without one, so that the others are still read.
+
+        A query with a payload gets only a copy that is stored.
+        """
+        if query.vm_id not in self.stamps or (query.payload and not self.is_stored(query.vm_id)):
             return b""
         if query.vm_id in self._unwritten:
             return pack(self._unwritten[query.vm_id])

@@ -13,7 +13,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from agent.pci_devices import DeviceFault
+from agent.device_use import used_disks
+from agent.pci_devices import DeviceFault, disk_fault
 
 _HUB_CLASS = "09"
 # Below a device: its interface, then the SCSI host, target and unit.
@@ -81,32 +82,12 @@ def _fault_of(matches: Sequence[UsbDevice], root: Path) -> DeviceFault | None:
         ports = ", ".join(device.port for device in matches)
         remedy = f"configure their ports instead ({ports})"
         return DeviceFault(f"{len(matches)} USB devices have this ID", remedy)
+    disks = (root / "sys/bus/usb/devices" / matches[0].port).glob(_DISKS)
     try:
-        used = ", ".join(_used_disks(matches[0], root))
+        used = ", ".join(used_disks(sorted(disks), root))
     except OSError as error:
         return DeviceFault(f"its disks cannot be checked ({error.strerror})", "see lsblk")
-    if used:
-        remedy = "unmount it, and stop any swap, LVM, RAID or LUKS on it (see lsblk)"
-        return DeviceFault(f"this node uses its disk ({used})", remedy)
-    return None
-
-
-def _used_disks(device: UsbDevice, root: Path) -> Iterator[str]:
-    """Yield the device's disks and partitions that the node would lose in the middle of a write."""
-    for disk in sorted((root / "sys/bus/usb/devices" / device.port).glob(_DISKS)):
-        # Mounts name a device by its number, swap areas and FUSE by its path.
-        words = {*_read(root / "proc/self/mountinfo").split()}
-        with contextlib.suppress(FileNotFoundError):  # a kernel without swap
-            words.update(_read(root / "proc/swaps").split())
-        for block in (disk, *sorted(file.parent for file in disk.glob("*/partition"))):
-            # File systems register in sysfs also if the agent's sandbox hides their mount point.
-            users = (
-                *block.glob("holders/*"),
-                *root.glob(f"sys/fs/*/{block.name}"),
-                *root.glob(f"sys/fs/btrfs/*/devices/{block.name}"),
-            )
-            if users or words & {_read(block / "dev"), f"/dev/{block.name}"}:
-                yield f"/dev/{block.name}"
+    return disk_fault(used) if used else None
 
 
 def _read(file: Path) -> str:

@@ -165,10 +165,10 @@ class DiskFetches:
         try:
             if order.lazily:
                 await prepare_capacity(self._restores, disk.pool)
-                await self._restores.create_overlay(source, file, disk.size_gib)
+                await self._restores.create_overlay(source, file, disk.size_gib, disk.key)
                 return
             note = partial(_note, fetch, disk)
-            await copy_disk(self._restores, source, file, disk.size_gib, note)
+            await copy_disk(self._restores, source, file, disk.size_gib, note, key=disk.key)
         except HypervisorUnavailable:
             raise
         except HypervisorError as error:

@@ -8,6 +8,8 @@ SEED_TARGET = "vdz"
 SERIAL_LENGTH_MAX = 20
 # The libvirt secret with a Ceph pool's key has this prefix, then the pool's name.
 CEPH_SECRET_PREFIX = "novacron-pool-"
+# The one with a tenant's key has this prefix, then the key's id.
+KEY_SECRET_PREFIX = "novacron-tenant-"
 
 
 def disk_target(index: int) -> str:

@@ -36,13 +36,17 @@ from shared.text.units import GIB
 
 
 class WantedDisk(Struct, frozen=True, kw_only=True):
-    """``files`` is the desired backing chain, lowest first; the guest writes to the last."""
+    """``files`` is the desired backing chain, lowest first; the guest writes to the last.
+
+    ``key`` is the id of the key that encrypts its files; empty for none.
+    """
 
     name: str
     pool: str
     size_gib: int
     files: tuple[str, ...]
     limits: IoLimits = IoLimits()
+    key: str = ""
 
 
 class AttachedDisk(Struct, frozen=True, kw_only=True):
@@ -83,13 +87,15 @@ class CopyMode(Struct, frozen=True, kw_only=True):
 
     ``shallow``: only the top file is copied. The copy's backing file is ``below``, in the copy's
     pool, or else the original's backing file. ``mib_per_s``: 0 for no limit. ``synchronous``: a
-    write of the guest completes only when it has reached the copy too.
+    write of the guest completes only when it has reached the copy too. The copy is encrypted
+    with ``key``, or else like the original.
     """
 
     shallow: bool = False
     below: str | None = None
     mib_per_s: int = 0
     synchronous: bool = False
+    key: str = ""
 
 
 WHOLE_COPY = CopyMode()
@@ -155,6 +161,7 @@ class PoolVolumes(Struct, frozen=True, kw_only=True):
     allocated_bytes: Mapping[str, int]
     below: Mapping[str, str]
     has_base_images: bool = False
+    encrypted: frozenset[str] = frozenset()
 
 
 class FollowedDisk(Struct, frozen=True):
@@ -189,7 +196,7 @@ def followed_disks(wanted: tuple[WantedDisk, ...], state: DiskState) -> tuple[Fo
 
 def wanted_disks(vm_id: str, spec: VmSpec, state: DiskState) -> tuple[WantedDisk, ...]:
     return tuple(
-        _wanted(disk, chain)
+        _wanted(disk, chain, state.key_of(disk.name))
         for disk, chain in zip(spec.disks, files_of(vm_id, spec, state), strict=True)
     )
 
@@ -405,11 +412,12 @@ def is_quiesced_snapshot(state: DiskState) -> bool:
     )
 
 
-def _wanted(disk: DiskSpec, chain: DiskFiles) -> WantedDisk:
+def _wanted(disk: DiskSpec, chain: DiskFiles, key: str) -> WantedDisk:
     return WantedDisk(
         name=disk.name,
         pool=disk.pool,
         size_gib=disk.size_gib,
         files=chain.files,
         limits=disk.limits,
+        key=key,
     )

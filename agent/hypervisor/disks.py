@@ -240,6 +240,13 @@ class GuestDisks(Protocol):
         """Return whether a file exists; True as well if its directory cannot be read."""
         ...
 
+    async def key_of(self, pool: str, volume: str) -> str:
+        """Return the id of the key that the headers of a volume and its backing files name.
+
+        Empty unless all are encrypted with it, except an image. Raises DiskMissing.
+        """
+        ...
+
     async def is_blank(self, pool: str, volume: str) -> bool:
         """Return whether nothing was written to an overlay since its creation.
 

@@ -44,7 +44,8 @@ class PoolContent(Struct, frozen=True):
 class ImageDisk(Struct, frozen=True, kw_only=True):
     """A disk to create from an image. ``attempt`` tells repeated attempts apart.
 
-    ``copied``: it must be no overlay, even of the base image in a Ceph pool.
+    ``copied``: it must be no overlay, even of the base image in a Ceph pool. It is encrypted with
+    ``key``, if there is one.
     """
 
     pool: str
@@ -54,11 +55,12 @@ class ImageDisk(Struct, frozen=True, kw_only=True):
     format: ImageFormat
     attempt: int
     copied: bool = False
+    key: str = ""
 
 
 class DiskFacts(Struct, frozen=True, kw_only=True):
     """The state of a volume. ``over``: the copy that is its backing file, if any. ``unfinished``: a
-    full copy of an image into the volume was interrupted.
+    full copy of an image into the volume, or the creation of an encrypted one, was interrupted.
     """
 
     over: str | None = None

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Protocol
 from msgspec import Struct
 
 from agent.hypervisor.domain_definition import DomainDefinition as DomainDefinition
+from agent.hypervisor.keys import NodeKeys
 from agent.hypervisor.pools import NodePools
 from agent.hypervisor.tpms import GuestTpms
 from shared.errors import FieldError, HypervisorError
@@ -238,6 +239,9 @@ class Hypervisor(Protocol):
     def pools(self) -> NodePools: ...
 
     @property
+    def keys(self) -> NodeKeys: ...
+
+    @property
     def firewalls(self) -> GuestFirewalls: ...
 
     def answers(self) -> bool:
@@ -436,9 +440,9 @@ class Hypervisor(Protocol):
         ...
 
     async def ensure_volume(
-        self, pool: str, volume: str, size_gib: int, *, make: bool = True
+        self, pool: str, volume: str, size_gib: int, *, make: bool = True, key: str = ""
     ) -> None:
-        """Create a qcow2 volume unless it exists with that size.
+        """Create a qcow2 volume, encrypted with ``key`` if given, unless it exists with that size.
 
         Raises HypervisorError for a missing pool or a volume of another size. With ``make=False``
         it raises DiskMissing for a missing volume, and accepts a larger one.

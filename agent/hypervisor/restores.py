@@ -32,16 +32,19 @@ class DiskRestores(Protocol):
         size_gib: int,
         on_progress: OnProgress,
         mib_per_s: int = 0,
+        key: str = "",
     ) -> None:
         """Make a volume with the content of an export, or of a disk that no guest uses.
 
         The volume is complete and on disk once this returns, and has the checkpoints of a disk.
         Cancelling the caller ends the copy, and leaves a partial volume. ``mib_per_s``: 0 for no
-        limit.
+        limit. The volume is encrypted with ``key``, or else like the disk.
         """
         ...
 
-    async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
+    async def create_overlay(
+        self, source: Export, file: PoolFile, size_gib: int, key: str = ""
+    ) -> None:
         """Make a volume that reads from the export what nobody has written to it."""
         ...
 

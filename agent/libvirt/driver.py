@@ -123,6 +123,7 @@ class LibvirtDriver:
         self._sample_reader = SampleReader()
         self._facts_reader = FactsReader(settings)
         self._pools = LibvirtPools(self._link, settings)
+        self.keys = self._pools.keys
         self.pools = LibvirtNodePools(self._link, self._pools, settings)
         self._networks = networks.NodeNetworks(settings)
         self.firewalls = LibvirtFirewalls(self._link, settings)
@@ -164,6 +165,7 @@ class LibvirtDriver:
                 self._link.run(), forbid_autostart(self._link), self._taps.run(self._notify)
             )
         finally:
+            self.keys.close()
             await self.pools.close()
 
     async def close(self) -> None:
@@ -328,9 +330,9 @@ class LibvirtDriver:
         await self.delete_console_log(name)
 
     async def ensure_volume(
-        self, pool: str, volume: str, size_gib: int, *, make: bool = True
+        self, pool: str, volume: str, size_gib: int, *, make: bool = True, key: str = ""
     ) -> None:
-        await store_of(self._pools, pool).ensure(volume, size_gib, make=make)
+        await store_of(self._pools, pool).ensure(volume, size_gib, make=make, key=key)
 
     async def delete_volume(self, pool: str, volume: str, *, durable: bool = False) -> None:
         await store_of(self._pools, pool).delete(volume)
@@ -456,9 +458,9 @@ class LibvirtDriver:
     async def layout(self, definition: DomainDefinition) -> DestinationLayout:
         await self.firewalls.prepare(definition)
         lay_out = await self._layouts.plan(definition, EMULATION)
-        memory_mib, tls_dir = definition.spec.memory_mib, self._settings.qemu_tls_dir
+        spec, tls_dir = definition.spec, self._settings.qemu_tls_dir
         return await self._link.read(
-            lambda connection: destination.read_layout(connection, lay_out, memory_mib, tls_dir)
+            lambda connection: destination.read_layout(connection, lay_out, spec, tls_dir)
         )
 
     async def migrate(self, name: str, generation: int, outgoing: MigrationParameters) -> None:
@@ -466,6 +468,7 @@ class LibvirtDriver:
         await self.disks.end_live_merge(name)
         ceph = {name: pool.client.source for name, pool in self._pools.ceph.items()}
         await check_responding(self._link, self._pools, name)
+        outgoing = await destination.with_shared_chains(self._pools, outgoing)
         try:
             await self._link.run_long(
                 lambda connection: live.migrate(connection, name, generation, outgoing, ceph)

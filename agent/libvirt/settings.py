@@ -48,6 +48,7 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     ceph_python: tuple[str, ...] = ("/usr/bin/python3",)
     disk_leases: bool = False
     pools_file: Path | None = None
+    files_socket: Path | None = None
     console_pool: str = "novacron-console"
     console_dir: Path = Path("/var/lib/novacron/console")
     image_pool: str = "novacron-images"

@@ -81,6 +81,7 @@ class MigrationDestination:
         if self.target(desired, order) is not None:
             return True  # Only once: the source may be writing to these volumes already.
         await check_ovn(self._hypervisor, desired, runs=True)
+        self._hypervisor.keys.check(desired.disks)
         started = self._has_started(desired, order)
         if not started:
             await self._check_volumes(desired, order)
@@ -153,11 +154,12 @@ class MigrationDestination:
                 continue
             if started or by_file:  # a crashed agent may have left the volume too small
                 await self._hypervisor.delete_volume(pool, volume)
+            key = desired.disks.key_of(disk)
             if disk in images:
                 image, attempt = images[disk], order.generation
-                await self._images.make(pool, volume, size_gib, image, attempt)
+                await self._images.make(pool, volume, size_gib, image, attempt, key)
             else:
-                await self._hypervisor.ensure_volume(pool, volume, size_gib)
+                await self._hypervisor.ensure_volume(pool, volume, size_gib, key=key)
         return True
 
     def _has_started(self, desired: Desired, order: MigrationOrder) -> bool:

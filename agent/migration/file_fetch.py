@@ -163,7 +163,9 @@ class FileFetches:
             if disk.name in order.copied and len(disk.files) > 1:
                 await self._disks.create_overlay(disk)
             elif disk.name in order.copied:
-                await self._hypervisor.ensure_volume(disk.pool, disk.files[-1], disk.size_gib)
+                await self._hypervisor.ensure_volume(
+                    disk.pool, disk.files[-1], disk.size_gib, key=disk.key
+                )
 
 
 def fetched_files(desired: Desired, order: MigrationOrder) -> tuple[FileCopy, ...]:

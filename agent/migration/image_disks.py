@@ -48,7 +48,7 @@ class ImageDisks:
             return {}
 
     async def make(
-        self, pool: str, volume: str, size_gib: int, image: ImageOrder, attempt: int
+        self, pool: str, volume: str, size_gib: int, image: ImageOrder, attempt: int, key: str
     ) -> None:
         await self._pool.create_overlay(
             ImageDisk(
@@ -58,6 +58,7 @@ class ImageDisks:
                 image=image.id,
                 format=image.format,
                 attempt=attempt,
+                key=key,
             )
         )
 

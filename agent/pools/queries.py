@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import heapq
 from functools import partial
 from typing import Any, cast
@@ -10,7 +11,8 @@ from typing import Any, cast
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.pools import MARKER, NodePools
 from agent.pools.markers import PoolMarkers, foreign_cluster_fault, parse_marker
-from shared.errors import FieldError, PoolSilent
+from shared.derived.vm_properties import names_volume
+from shared.errors import DiskMissing, FieldError, PoolSilent
 from shared.messages.pools import (
     CheckPool,
     DesiredPool,
@@ -100,13 +102,17 @@ async def _try_pool(pools: NodePools, pool: DesiredPool, cluster_id: str) -> Poo
 
 
 async def _list_pool(disks: GuestDisks, pool: str) -> PoolListing:
-    content = await disks.content(pool)
+    content, keys = await disks.content(pool), {}
+    for name in filter(names_volume, sorted(content.encrypted)):
+        with contextlib.suppress(DiskMissing):
+            keys[name] = await disks.key_of(pool, name)
     volumes = [
         ListedVolume(
             name=name,
             size_bytes=size_bytes,
             used_bytes=content.allocated_bytes.get(name, 0),
             backing=content.below.get(name, ""),
+            key=keys.get(name, ""),
         )
         for name, size_bytes in sorted(content.sizes_bytes.items())
         if name not in (MARKER, "lost+found")

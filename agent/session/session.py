@@ -43,6 +43,7 @@ from shared.messages.protocol import (
     TOGETHER_MAX,
     AgentMessage,
     Desired,
+    DesiredKeys,
     DesiredTogether,
     Heartbeat,
     HeartbeatSeen,
@@ -293,6 +294,7 @@ class Session:
                 faults=report.faults,
                 machine=machine,
                 record_copies=dict(self._copies.stamps) if self._copies else None,
+                keys=await self._hypervisor.keys.held(),
             )
         )
         answer = await channel.receive()
@@ -367,6 +369,10 @@ class Session:
                         self._reconciler.take(desired)
                 elif isinstance(message, DesiredPools):
                     await self._take_pools(message)
+                elif isinstance(message, DesiredKeys):
+                    self._fence.check_term(message.term)
+                    await self._hypervisor.keys.configure(message.keys, message.forget)
+                    self._reconciler.retry_encrypted()
                 elif isinstance(message, RecordCopies) and self._copies is not None:
                     self._fence.check_term(message.term)
                     self._copies.take(message.copies)

@@ -78,6 +78,9 @@ class SimulatedBackups:
             raise HypervisorError("this backup was already started")
         if source.checkpoint:
             self._delete_all_but(files.values(), {source.base, *source.keep})
+        scratch = {disk: storage.key_of(file) for disk, file in files.items()}
+        for file in files.values():
+            storage.unlock(file)
         sizes = {disk.name: disk.size_gib * GIB for disk in source.disks}
         sockets, full, opened = {}, {}, {}
         for disk, file in files.items():
@@ -90,7 +93,9 @@ class SimulatedBackups:
             opened[socket] = OpenDisk(storage.read(file), marked, sizes[disk])
             if source.checkpoint:
                 checkpoints[source.checkpoint] = set()
-        state.backups[source.name] = OpenBackup(source.generation, opened, tuple(files.values()))
+        state.backups[source.name] = OpenBackup(
+            source.generation, opened, tuple(files.values()), tuple(scratch.values())
+        )
         state.fabric.open_disks |= opened
         guest = state.domains.get(source.name)
         quiesced = bool(source.generation) and guest is not None and guest.agent_answers

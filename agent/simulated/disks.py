@@ -102,6 +102,7 @@ class SimulatedDisks:
                 raise HypervisorError(f"volume {file.name!r} or its backing file does not exist")
             if not domain.has_free_port():
                 raise HypervisorError(NO_FREE_PORT)
+            self._storage.unlock(file)
             last = max((ord(target[-1]) - ord("a") for target in domain.disks), default=-1)
             domain.disks[disk_target(last + 1)] = file
 
@@ -140,7 +141,7 @@ class SimulatedDisks:
                 raise HypervisorError("no agent answers in the guest, so it cannot be quiesced")
             for target, file in files.items():
                 below = domain.disks[target].name
-                self._add_overlay(file, below)
+                self._add_overlay(file, below, self._storage.key_of(domain.disks[target]))
                 self._storage.take_over_checkpoints(file.pool, file.name, below)
             domain.disks |= files
 
@@ -335,7 +336,8 @@ class SimulatedDisks:
             volumes, original = self._storage.pool(file.pool), domain.disks[target]
             if file.name in volumes or target in domain.copies:
                 raise HypervisorError(f"disk {target} cannot be copied to {file.name!r}")
-            volumes[file.name] = self._storage.pool(original.pool)[original.name]
+            key = mode.key or self._storage.key_of(original)
+            self._storage.create(file, self._storage.pool(original.pool)[original.name], key)
             if mode.shallow:
                 below = mode.below or self._storage.over[original.pool, original.name]
                 self._storage.over[file.pool, file.name] = below
@@ -411,6 +413,9 @@ class SimulatedDisks:
                 },
                 below=below,
                 has_base_images=pool in storage.ceph_pools,
+                encrypted=frozenset(
+                    name for name in sizes if getattr(storage.contents.get((pool, name)), "key", "")
+                ),
             )
 
         return await self._call("pool_content", pool, read)
@@ -421,6 +426,14 @@ class SimulatedDisks:
             return name in self._storage.pools.get(pool, {})
 
         return await self._call("may_exist", path, read)
+
+    async def key_of(self, pool: str, volume: str) -> str:
+        def read() -> str:
+            if volume not in self._storage.pool(pool):
+                raise DiskMissing(f"pool {pool!r} has no volume {volume!r}")
+            return self._storage.key_of(PoolFile(pool=pool, name=volume))
+
+        return await self._call("read_headers", volume, read)
 
     async def is_blank(self, pool: str, volume: str) -> bool:
         def read() -> bool:
@@ -433,9 +446,8 @@ class SimulatedDisks:
 
     async def create_overlay(self, disk: WantedDisk) -> None:
         def create() -> None:
-            self._add_overlay(
-                PoolFile(pool=disk.pool, name=disk.files[-1]), disk.files[-2], disk.size_gib
-            )
+            file = PoolFile(pool=disk.pool, name=disk.files[-1])
+            self._add_overlay(file, disk.files[-2], disk.key, disk.size_gib)
             self._storage.blank[disk.pool, disk.files[-1]] = None
 
         await self._call("lay_volume_over", disk.files[-1], create)
@@ -531,13 +543,11 @@ class SimulatedDisks:
         check_generation(domain, generation)
         return active(domain)
 
-    def _add_overlay(self, file: PoolFile, below: str, size_gib: int | None = None) -> None:
+    def _add_overlay(self, file: PoolFile, below: str, key: str, size_gib: int = 0) -> None:
         volumes = self._storage.pool(file.pool)
         if below not in volumes:
             raise HypervisorError(f"pool {file.pool!r} has no volume {below!r}")
-        if file.name in volumes:
-            raise HypervisorError(f"a volume {file.name!r} already exists")
-        volumes[file.name] = volumes[below] if size_gib is None else size_gib
+        self._storage.create(file, size_gib or volumes[below], key)
         self._storage.over[file.pool, file.name] = below
 
     async def _change(

@@ -13,6 +13,7 @@ from typing import Protocol, TypeVar
 import msgspec
 
 from agent.hypervisor.file_helpers import FileHelpers
+from agent.hypervisor.keys import NodeKeys
 from agent.hypervisor.port import (
     Caution,
     DomainDefinition,
@@ -93,6 +94,7 @@ class SimulatedDriver:
         self._clock = clock
         self._hooks: SimulatedHooks = NoHooks() if hooks is None else hooks
         self._listeners: list[DomainListener] = []
+        self.keys = state.storage.keys = NodeKeys()
         self.pools = SimulatedPools(state, self._call)
         self.images = SimulatedImages(state.storage, state.domains, self.pools, self._call)
         self.disks = SimulatedDisks(
@@ -222,13 +224,13 @@ class SimulatedDriver:
         await self._call("undefine", name, undefine)
 
     async def ensure_volume(
-        self, pool: str, volume: str, size_gib: int, *, make: bool = True
+        self, pool: str, volume: str, size_gib: int, *, make: bool = True, key: str = ""
     ) -> None:
         storage = self._state.storage
         await self._call(
             "ensure_volume",
             volume,
-            lambda: storage.ensure_volume(pool, volume, size_gib, make=make),
+            lambda: storage.ensure_volume(pool, volume, size_gib, make=make, key=key),
         )
 
     async def delete_volume(self, pool: str, volume: str, *, durable: bool = False) -> None:

@@ -15,6 +15,7 @@ from agent.simulated.guest import SimulatedDomain
 from agent.simulated.storage import SimulatedStorage
 from shared.derived.ceph_images import base_volume
 from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.parts.attachments import PoolFile
 
 T = TypeVar("T")
 
@@ -104,8 +105,8 @@ class SimulatedImages:
     async def overlay_base_image(self, disk: ImageDisk) -> bool:
         def create() -> bool:
             volumes, base = self._storage.pool(disk.pool), base_volume(disk.image)
-            if base in volumes:
-                volumes[disk.volume] = disk.size_gib
+            if base in volumes and disk.volume not in volumes:
+                self._create(disk, disk.volume)
                 self._storage.over[disk.pool, disk.volume] = base
             return base in volumes
 
@@ -125,7 +126,7 @@ class SimulatedImages:
                 self._create_overlay(disk, unfinished_name)
             for name in (disk.volume, *(each for each in earlier if each != unfinished_name)):
                 self._storage.delete_volume(disk.pool, name)
-            self._storage.pool(disk.pool)[disk.volume] = disk.size_gib
+            self._create(disk, disk.volume)
             self._storage.making[disk.pool, disk.volume] = None
 
         def end() -> None:
@@ -183,11 +184,11 @@ class SimulatedImages:
     def _create_overlay(self, disk: ImageDisk, name: str) -> None:
         if disk.image not in self._storage.copies:
             raise HypervisorError(f"this node has no copy of {disk.image}")
-        volumes = self._storage.pool(disk.pool)
-        if name in volumes:
-            raise HypervisorError(f"a volume {name!r} already exists")
-        volumes[name] = disk.size_gib
+        self._create(disk, name)
         self._storage.over[disk.pool, name] = disk.image
+
+    def _create(self, disk: ImageDisk, name: str) -> None:
+        self._storage.create(PoolFile(pool=disk.pool, name=name), disk.size_gib, disk.key)
 
 
 def _ignore_result(copying: asyncio.Future[None]) -> None:

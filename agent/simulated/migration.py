@@ -228,7 +228,8 @@ class SimulatedMigration:
             content = source.content(file.pool, file.name)
             blocks = dict(content.blocks) if self._outgoing.by_file else source.read(file)
             checkpoints = {name: set(changed) for name, changed in content.checkpoints.items()}
-            destination.contents[file.pool, file.name] = VolumeContent(blocks, checkpoints)
+            key = destination.content(file.pool, file.name).key
+            destination.contents[file.pool, file.name] = VolumeContent(blocks, checkpoints, key=key)
 
     def _missing_volumes(self) -> list[str]:
         return [

@@ -41,12 +41,13 @@ class OpenBackup(Struct, frozen=True):
     """The disks of a domain that are open for a backup, by their sockets.
 
     ``generation`` is that of the guest whose QEMU offers them, 0 for a helper. ``files`` are those
-    that were written to at that moment.
+    that were written to at that moment, and ``scratch_keys`` the keys of their scratch files.
     """
 
     generation: int
     disks: Mapping[str, OpenDisk]
     files: tuple[PoolFile, ...] = ()
+    scratch_keys: tuple[str, ...] = ()
 
 
 class OpenCapture(Struct, frozen=True):
@@ -276,6 +277,8 @@ class SimulatedNodeState:
             self.check_switch()
         if definition.firewalls and definition.vm_id not in self.filters:
             raise HypervisorError(f"a filter of domain {definition.name!r} is missing")
+        for file in definition.volumes():
+            self.storage.unlock(file)
         domain = self.make(definition)
         domain.incoming = domain.never_ran = True
         domain.power = ObservedPower.PAUSED
@@ -330,6 +333,7 @@ class SimulatedNodeState:
         """Raise HypervisorError unless all data of a disk is within a QEMU's reach."""
         if not self.storage.is_whole(file):
             raise HypervisorError(f"volume {file.name!r} or its backing file does not exist")
+        self.storage.unlock(file)
         socket = self.storage.lazy.get((file.pool, file.name))
         if socket is not None:
             self.fabric.read_export(socket)

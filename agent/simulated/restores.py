@@ -57,12 +57,14 @@ class SimulatedRestores:
         size_gib: int,
         on_progress: OnProgress,
         mib_per_s: int = 0,
+        key: str = "",
     ) -> None:
         storage = self._state.storage
 
         def begin() -> None:
             self._read(source)
-            self._make(file, size_gib)
+            own = storage.key_of(source) if isinstance(source, PoolFile) else ""
+            storage.create(file, size_gib, key or own)
             storage.partial[file.pool, file.name] = None
 
         def end() -> None:
@@ -77,12 +79,14 @@ class SimulatedRestores:
         await self._call("end_restore", file.name, end)
         on_progress(size_gib * GIB, size_gib * GIB)
 
-    async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
+    async def create_overlay(
+        self, source: Export, file: PoolFile, size_gib: int, key: str = ""
+    ) -> None:
         storage = self._state.storage
 
         def create() -> None:
             blocks = self._read(source)
-            self._make(file, size_gib)
+            storage.create(file, size_gib, key)
             storage.content(file.pool, file.name).blocks = dict(blocks)
             storage.lazy[file.pool, file.name] = source.socket
 
@@ -97,12 +101,6 @@ class SimulatedRestores:
 
     async def free_bytes(self, pool: str) -> int:
         return await self._call("free_bytes", pool, lambda: self._state.free_bytes(pool))
-
-    def _make(self, file: PoolFile, size_gib: int) -> None:
-        volumes = self._state.storage.pool(file.pool)
-        if file.name in volumes:
-            raise HypervisorError(f"a volume {file.name!r} already exists")
-        volumes[file.name] = size_gib
 
     def _read(self, source: Export | PoolFile) -> Mapping[int, int]:
         """Return the blocks of a disk. Raises HypervisorError as a QEMU that cannot read it."""

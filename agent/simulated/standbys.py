@@ -104,6 +104,7 @@ class SimulatedStandbys:
             chain = storage.chain(PoolFile(pool=pool, name=over))
             if chain[-3:] != (lower, upper, over) or not {*chain} <= storage.pool(pool).keys():
                 raise HypervisorError(f"volume {upper!r} is not between {lower!r} and {over!r}")
+            storage.unlock(PoolFile(pool=pool, name=upper))
             running = (domain for domain in self._state.domains.values() if domain.is_active())
             if any(lower in storage.chain(f) for each in running for f in each.disks.values()):
                 raise HypervisorError(f"volume {lower!r} is locked by a guest")
@@ -142,9 +143,7 @@ class SimulatedStandbys:
         state, storage, files = self._state, self._state.storage, self._files(source)
         written = {}
         for each in captured:
-            file, volumes = files[each.disk], storage.pool(each.file.pool)
-            if each.file.name in volumes:
-                raise HypervisorError(f"a volume {each.file.name!r} already exists")
+            file = files[each.disk]
             checkpoints, blocks = (
                 storage.content(file.pool, file.name).checkpoints,
                 storage.read(file),
@@ -153,7 +152,7 @@ class SimulatedStandbys:
                 if checkpoint_of(source.base) not in checkpoints:
                     raise HypervisorError(f"the changes of disk {each.disk!r} are not marked")
                 blocks = {n: blocks[n] for n in sorted(checkpoints[checkpoint_of(source.base)])}
-            volumes[each.file.name] = storage.pool(file.pool)[file.name]
+            storage.create(each.file, storage.pool(file.pool)[file.name], storage.key_of(file))
             storage.partial[each.file.pool, each.file.name] = None
             written[each.file] = blocks
         for file in files.values():

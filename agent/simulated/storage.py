@@ -11,6 +11,7 @@ from typing import Any, TypeVar
 
 from msgspec import Struct
 
+from agent.hypervisor.keys import NodeKeys
 from agent.simulated.guest import ConsoleLog
 from shared.derived.ceph_images import image_of_volume
 from shared.derived.disk_merges import possible_tops
@@ -36,6 +37,11 @@ class VolumeContent(Struct):
     checkpoints: dict[str, set[int]] = {}
     # The ``SavedGuest`` in a complete memory file.
     memory: Any = None
+    # The id of the key in its header; empty for a file in clear.
+    key: str = ""
+
+
+_EMPTY = VolumeContent()
 
 
 class PartialCopy(Struct):
@@ -99,6 +105,8 @@ class SimulatedStorage:
         contents: VolumeMap[VolumeContent] | None = None,
     ) -> None:
         self.pools = pools
+        # Those of the node's present agent.
+        self.keys = NodeKeys()
         self.ceph_pools: set[str] = set()
         self.consoles: dict[str, ConsoleLog] = {}
         self.copies: dict[str, bytearray] = {}
@@ -130,11 +138,36 @@ class SimulatedStorage:
         """Return how much of its size each volume takes: full ones would defeat overcommit."""
         return 0.25 if pool in self.overcommitted else 1.0
 
-    def ensure_volume(self, pool: str, volume: str, size_gib: int, *, make: bool) -> None:
+    def create(self, file: PoolFile, size_gib: int, key: str) -> None:
+        """Create an empty volume. Raises HypervisorError if it exists, and KeyMissing."""
+        volumes = self.pool(file.pool)
+        if file.name in volumes:
+            raise HypervisorError(f"a volume {file.name!r} already exists")
+        if key:
+            self.keys.passphrase(key)
+            self.content(file.pool, file.name).key = key
+        volumes[file.name] = size_gib
+
+    def key_of(self, file: PoolFile) -> str:
+        """Return the key that a volume and its backing files have, except an image; else empty."""
+        names = (name for name in self.chain(file) if not name.startswith("image-"))
+        keys = {self.contents.get((file.pool, name), _EMPTY).key for name in names}
+        return keys.pop() if len(keys) == 1 else ""
+
+    def unlock(self, file: PoolFile) -> None:
+        """Raise KeyMissing unless a QEMU can open a volume."""
+        if key := self.contents.get((file.pool, file.name), _EMPTY).key:
+            self.keys.passphrase(key)
+
+    def ensure_volume(
+        self, pool: str, volume: str, size_gib: int, *, make: bool, key: str = ""
+    ) -> None:
         volumes = self.pool(pool)
         if volume not in volumes and not make:
             raise DiskMissing(f"pool {pool!r} has no volume {volume!r} here")
-        existing = volumes.setdefault(volume, size_gib)
+        if volume not in volumes:
+            self.create(PoolFile(pool=pool, name=volume), size_gib, key)
+        existing = volumes[volume]
         if existing < size_gib or (make and existing != size_gib):
             raise HypervisorError(
                 f"volume {volume!r} in pool {pool!r} has {existing} GiB, not {size_gib}"
@@ -167,6 +200,8 @@ class SimulatedStorage:
         if copy.name in volumes:
             raise HypervisorError(f"a volume {copy.name!r} already exists")
         volumes[copy.name] = originals[original.name]
+        if key := peer.contents.get((original.pool, original.name), _EMPTY).key:
+            self.content(copy.pool, copy.name).key = key
         self.partial[copy.pool, copy.name] = None
         if file.adds_backing:
             below = file.below

@@ -36,7 +36,9 @@ class Salvages:
             await self._hypervisor.delete_volume(pool, name)  # libvirtd died while it made it
             size_gib = max(order.size_gib, -(-content.sizes_bytes[top] // GIB))
             await self._disks.create_overlay(
-                WantedDisk(name=order.disk, pool=pool, size_gib=size_gib, files=(top, name))
+                WantedDisk(
+                    name=order.disk, pool=pool, size_gib=size_gib, files=(top, name), key=order.key
+                )
             )
             content = await self._disks.content(pool, (name, *order.tops))
         chain = DiskFiles(disk=order.disk, files=chain_of(name, content))

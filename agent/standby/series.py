@@ -146,8 +146,17 @@ class SeriesStore:
         )
         job.fetch = FileFetch(fetch, clear, note_progress)
         await self._fetcher.run(job.fetch)
+        await self._check_encryption(order, files)
         await self._cover_bottoms(order, [d for d in order.disks if captured[d.name].why_whole])
         return replace(job.state, stage=Stage.DONE, figures=job.fetch.figures)
+
+    async def _check_encryption(self, order: ReceiveCopy, files: tuple[FileCopy, ...]) -> None:
+        """Raise StateConflict for a copy whose record would name the wrong key, or none."""
+        for disk, file in zip(order.disks, files, strict=True):
+            if await self._disks.key_of(disk.pool, file.copy.name) != disk.key:
+                raise StateConflict(
+                    f"the copy of disk {disk.name!r} has another key than its record"
+                )
 
     async def _contents_for(self, order: ReceiveCopy) -> dict[str, PoolVolumes]:
         """Wait for pools that are late after a reboot, if they hold a copy to resume."""
@@ -171,6 +180,7 @@ class SeriesStore:
                     pool=disk.pool,
                     size_gib=max(disk.size_gib, size_gib),
                     files=(bottom, copy_file(order.series, disk.name, order.copy)),
+                    key=disk.key,
                 )
             )
         if disks:

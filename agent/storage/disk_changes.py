@@ -36,6 +36,7 @@ from agent.hypervisor.unrecorded_files import used_volumes
 from agent.pools.markers import PoolMarkers
 from agent.storage.directory_merges import HelperMerges
 from agent.storage.disk_following import DiskFollowing
+from agent.storage.disk_headers import DiskHeaders
 from agent.storage.disk_obstacles import merged_by_others, with_remedy
 from agent.storage.disk_steps import DiskSteps
 from agent.storage.drift_tracker import DriftTracker
@@ -107,6 +108,7 @@ class DiskChanges:
         self.pivots = helper_merges.pivots
         self.chains = ChainRepairs(guest_disks, precedence)
         self.drift = DriftTracker(hypervisor, guest_disks, fence)
+        self.headers = DiskHeaders(guest_disks, fence)
         self._steps = DiskSteps(
             hypervisor,
             guest_disks,
@@ -115,6 +117,7 @@ class DiskChanges:
             markers,
             self.drift,
             self.chains,
+            self.headers,
             lambda vm_id: self.outcome(vm_id).merged,
         )
 
@@ -130,6 +133,7 @@ class DiskChanges:
         self._steps.clear_detach_deadline(vm_id)
         self._steps.forget_memory(vm_id)
         self.drift.forget(vm_id)
+        self.headers.forget(vm_id)
         self.live_merges.forget(vm_id)
         self.helper_merges.forget(vm_id)
         self.precedence.on_vm_gone(vm_id)
@@ -153,6 +157,7 @@ class DiskChanges:
         """Look for drift, unless the new file of a pivot would be taken for another tool's work."""
         if not self.pivots.is_open(desired):
             await self.drift.compare(desired)
+            await self.headers.observe(desired)
 
     async def before_resume(self, desired: Desired) -> None:
         """Before a paused guest resumes, abort unsafe block jobs and record finished pivots."""

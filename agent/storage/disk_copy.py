@@ -27,13 +27,16 @@ async def copy_disk(
     mib_per_s: int = 0,
     *,
     keep_free: bool = True,
+    key: str = "",
 ) -> None:
     """Make a volume with the content of an export or a disk. Raises HypervisorError.
 
     A failed or cancelled copy leaves a partial volume.
     """
     await prepare_capacity(restores, file.pool, size_gib, keep_free=keep_free)
-    copying = asyncio.ensure_future(restores.copy(source, file, size_gib, on_progress, mib_per_s))
+    copying = asyncio.ensure_future(
+        restores.copy(source, file, size_gib, on_progress, mib_per_s, key)
+    )
     try:
         while not copying.done():
             await asyncio.wait({copying}, timeout=SPACE_CHECK_PERIOD_S)

@@ -40,6 +40,7 @@ from agent.hypervisor.disk_plan import (
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Hypervisor
 from agent.pools.markers import PoolMarkers
+from agent.storage.disk_headers import DiskHeaders
 from agent.storage.disk_obstacles import before_snapshot, check_jobs, merged_by_others
 from agent.storage.drift_tracker import DriftTracker
 from agent.storage.image_cache import ImageCopies
@@ -79,6 +80,7 @@ class DiskSteps:
         markers: PoolMarkers,
         drift: DriftTracker,
         chains: ChainRepairs,
+        headers: DiskHeaders,
         merged: Callable[[str], tuple[PoolFile, ...]],
     ) -> None:
         self._hypervisor = hypervisor
@@ -88,6 +90,7 @@ class DiskSteps:
         self._markers = markers
         self._drift = drift
         self._chains = chains
+        self._headers = headers
         self._merged = merged
         self._guard = DriftGuard(disks, fence)
         self._detach_until_s: dict[str, float] = {}
@@ -253,6 +256,7 @@ class DiskSteps:
                     await self._complete_volume(desired, disk)
                 await self._drift.check_newest(desired)
                 await self._chains.repair(desired, only_disk=disk.name)
+                await self._headers.check_attach(desired, disk)
                 await self._disks.attach(name, generation, disk)
             case SwitchToOverlays(files):
                 quiesced = is_quiesced_snapshot(desired.disks)
@@ -325,7 +329,9 @@ class DiskSteps:
             spec = next(entry for entry in desired.spec.disks if entry.name == disk.name)
             if spec.volume is not None and disk.name not in reported:
                 await self._markers.check_new_disks([disk.pool])
-                await self._hypervisor.ensure_volume(disk.pool, disk.files[-1], disk.size_gib)
+                await self._hypervisor.ensure_volume(
+                    disk.pool, disk.files[-1], disk.size_gib, key=disk.key
+                )
 
     def _check_detach_timeout(self, vm_id: str, target: str) -> None:
         now_s = asyncio.get_running_loop().time()

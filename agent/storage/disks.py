@@ -96,6 +96,7 @@ class Disks:
             return True  # its own definition names them
         self.changes.pivots.check_concluded(desired)
         await self.moves.before_start(desired)
+        self._hypervisor.keys.check(desired.disks)
         if not await self._merges.before_start(desired) or self.changes.is_refused(desired):
             return False
         fault = self._faults.pop(desired.vm_id, None)
@@ -116,6 +117,7 @@ class Disks:
             await self.changes.drift.check_newest(desired)
         for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
             await self._ensure(desired, disk)
+        await self.changes.headers.check_start(desired, self.changes.drift.elsewhere(desired.vm_id))
         return True
 
     async def change(self, desired: Desired, power: ObservedPower) -> bool:
@@ -301,7 +303,9 @@ class Disks:
         began_empty = all(origin.disk != disk.name for origin in desired.origins)
         make = volume == own and began_empty and not desired.has_run
         try:
-            await self._hypervisor.ensure_volume(disk.pool, volume, disk.size_gib, make=make)
+            await self._hypervisor.ensure_volume(
+                disk.pool, volume, disk.size_gib, make=make, key=disk.key
+            )
         except DiskMissing as missing:
             raise DiskMissing(
                 f"disk {disk.name!r} is not in pool {disk.pool!r} on {self._node_name}, although "
@@ -337,4 +341,5 @@ def _image_disk(
         image=image,
         format=order.format,
         attempt=desired.generation,
+        key=desired.disks.key_of(spec.name),
     )

@@ -172,6 +172,7 @@ class MoveCopying:
             below=last.file.below,
             mib_per_s=self.move.mib_per_s,
             synchronous=self._is_synchronous,
+            key=self.move.key,
         )
         await self._delete((last.file.copy,))
         await prepare_capacity(self._restores, self.move.pool, last.size_gib)
@@ -234,8 +235,8 @@ class MoveCopying:
         for each in planned:
             file, note = each.file, partial(self._note_share, each)
             if each.whole:
-                size_gib = each.size_gib
-                await copy_disk(self._restores, file.original, file.copy, size_gib, note, speed)
+                original, size_gib, key = file.original, each.size_gib, self.move.key
+                await copy_disk(self._restores, original, file.copy, size_gib, note, speed, key=key)
                 continue
             order = FetchFiles(
                 work=self.move.operation, vm=self._vm_id, files=(file,), mib_per_s=speed

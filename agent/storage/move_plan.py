@@ -39,6 +39,8 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
     lacking = {move.files[-1].original} | {source.below.get(name, "") for name in there}
     if lost := sorted(lacking.intersection(recorded).difference(there)):
         raise DiskMissing(f"pool {move.source!r} has no volume {lost[0]!r}")
+    if move.key:
+        return (_encrypted_copy(move, source, there),)
     images = {origin.image for origin in desired.origins if origin.disk == move.disk}
     if source.has_base_images:
         images.clear()  # this node may have no copy
@@ -62,6 +64,18 @@ def plan_copies(desired: Desired, move: DiskMove, source: PoolVolumes) -> tuple[
             )
         )
     return tuple(planned)
+
+
+def _encrypted_copy(move: DiskMove, source: PoolVolumes, names: list[str]) -> PlannedCopy:
+    """Return the one copy that gets all data of a disk, which has no snapshots."""
+    last = move.files[-1]
+    original, copy = (PoolFile(pool=move.pool, name=name) for name in (last.original, last.copy))
+    return PlannedCopy(
+        file=FileCopy(original=original, copy=copy),
+        whole=True,
+        size_gib=source.sizes_bytes[last.original] // GIB,
+        allocated_bytes=sum(source.allocated_bytes.get(name, 0) for name in names),
+    )
 
 
 def originals_of(move: DiskMove) -> tuple[PoolFile, ...]:

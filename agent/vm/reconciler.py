@@ -47,7 +47,7 @@ from agent.vm.own_reboots import OwnReboots
 from agent.vm.power_requests import PowerRequests
 from agent.vm.reporter import VmReporter
 from agent.vm.restarts import Restarts
-from agent.vm.starts import START_POLL_S, Starts
+from agent.vm.starts import START_POLL_S, WAITS, Starts
 from agent.vm.strays import Strays
 from agent.vm.tap_checks import TapChecks
 from agent.vm.unused_networks import UnusedNetworks
@@ -58,12 +58,10 @@ from shared.derived.problems import problem_of
 from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import (
-    DiskElsewhere,
     FieldError,
     HypervisorError,
     HypervisorUnavailable,
     PoolSilent,
-    TpmStateMissing,
 )
 from shared.messages.protocol import Desired, Intent, MigrationReport, VmReport
 from shared.messages.queries import Survey
@@ -196,6 +194,12 @@ class VmReconciler:
         self._parents[desired.vm_id] = self.spans.parent(desired.trace, desired.span)
         self._vm_of_domain[desired.domain_name] = desired.vm_id
         self._queue.add(desired.vm_id)
+
+    def retry_encrypted(self) -> None:
+        """Queue the VMs that may have waited for a key."""
+        for vm_id, desired in self._desired.items():
+            if desired.disks.keys:
+                self._queue.add(vm_id)
 
     def known(self) -> tuple[KnownVm, ...]:
         """Return the VMs that have a desired state, and whose power state has been reported."""
@@ -331,7 +335,7 @@ class VmReconciler:
             return
         try:
             await self._settle(desired)
-        except (PoolSilent, DiskElsewhere, TpmStateMissing) as error:
+        except (PoolSilent, *WAITS) as error:
             await self._reporter.report_wait(desired, error)
             raise
         except HypervisorUnavailable:

@@ -21,11 +21,14 @@ from shared.derived.states import RUNNING_POWERS
 from shared.errors import DiskElsewhere, HypervisorError, HypervisorUnavailable, TpmStateMissing
 from shared.messages.protocol import Desired, Intent
 from shared.model import Problem
+from shared.parts.encryption.disk_keys import DiskInClear, KeyMissing
 
 log = logging.getLogger(__name__)
 
 # libvirt sends no event when it gives up a start.
 START_POLL_S = 1.0
+# With these errors a start waits, and its permit stays unused.
+WAITS = (DiskElsewhere, TpmStateMissing, KeyMissing, DiskInClear)
 
 
 class Starts:
@@ -78,7 +81,7 @@ class Starts:
                 await self.before_run(desired)
                 await self._hypervisor.start(desired.domain_name, desired.generation)
             self._health.note_start()
-        except (HypervisorUnavailable, DiskElsewhere, TpmStateMissing):
+        except (HypervisorUnavailable, *WAITS):
             raise  # try again: the outcome is unknown, or an operator has to act first
         except HypervisorError as error:
             await self._fence.use_generation(desired.vm_id, desired.generation)

@@ -93,6 +93,7 @@ class VmReports:
             and domain.generation == generation,
             departed=departed,
             departure=facts.left_for,
+            disk_keys=self._changes.headers.seen(vm_id),
         )
 
     def removed(self, desired: Desired, retained_files: tuple[str, ...]) -> VmReport:

@@ -36,7 +36,8 @@ class DomainLayouts:
         pools = {self._settings.console_pool, *(file.pool for file in definition.volumes())}
         pools |= {self._settings.image_pool} if definition.spec.cdroms else set()
         targets = {pool: await self._pools.target(pool) for pool in sorted(pools)}
-        files = definition.volumes() if pools & self._pools.ceph.keys() else ()
+        has_chains = pools & self._pools.ceph.keys() or definition.disks.keys
+        files = definition.volumes() if has_chains else ()
         sources = tuple(
             [await store_of(self._pools, file.pool).source(file.name) for file in files]
         )

@@ -29,8 +29,6 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.hypervisor.backups import BackupSource, OpenDisks
-from agent.hypervisor.definitions import layers_of
-from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.disk_plan import WantedDisk, chain_of_disk
 from agent.hypervisor.disks import FULL_POOL_REMEDY
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
@@ -39,6 +37,7 @@ from agent.libvirt.connection import CALL_TIMEOUT_S, LibvirtLink
 from agent.libvirt.connection_pool import LibvirtCall
 from agent.libvirt.disks.capture_jobs import STUCK, backup_job, is_stuck
 from agent.libvirt.disks.disk_copies import qemu_version
+from agent.libvirt.disks.stopped_disks import disk_formats, helper_disks, source_of
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.internal import HELPER_PREFIX, is_internal
 from agent.libvirt.domains.lifecycle import act_on, find_domain, metadata_of
@@ -49,8 +48,8 @@ from agent.libvirt.storage.checkpoints import LiveDisk
 from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX, MERGE_HELPER_PREFIX, helper_xml
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.stores import store_of
-from agent.libvirt.xml.disk_source import DiskSource
-from agent.libvirt.xml.domain import disk_element, parse_xml
+from agent.libvirt.xml.disk_source import with_key
+from agent.libvirt.xml.domain import parse_xml
 from shared.errors import (
     GuestSilent,
     HypervisorError,
@@ -59,7 +58,6 @@ from shared.errors import (
     PoolSilent,
 )
 from shared.parts.attachments import PoolFile
-from shared.parts.spec_parts import IoLimits
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import GIB
 
@@ -164,7 +162,7 @@ class LibvirtBackups:
         self._scratch[source.name] = tuple(scratch.values())
         paths = {disk: await self._path(file) for disk, file in scratch.items()}
         prepared = await call_on_domain(functools.partial(_prepare, source=source))
-        await self._make_scratch(scratch, prepared.sizes_bytes)
+        await self._make_scratch(scratch, prepared)
         directory = await call_on_domain(self._directory)
         socket = str(directory / _SOCKET_NAME)
         begin = functools.partial(
@@ -250,17 +248,17 @@ class LibvirtBackups:
     async def start_helper(self, prefix: str, name: str, wanted: tuple[WantedDisk, ...]) -> str:
         """Start the helper that opens a stopped domain's disks, and return its name."""
         tops = [(store_of(self._pools, disk.pool), disk.files[-1]) for disk in wanted]
-        sources = [await store.source(top) for store, top in tops]
+        sources = [await source_of(self._pools, disk) for disk in wanted]
 
         def free_disks(connection: libvirt.virConnect) -> dict[str, str]:
             known = find_domain(connection, name)
             if known is not None and known.isActive():
                 raise HypervisorError("the VM has started meanwhile")
             end_helper(connection, name)
-            return {} if known is None else _formats(known)
+            return {} if known is None else disk_formats(known)
 
         def start(connection: libvirt.virConnect) -> None:
-            disks = _helper_disks(wanted, sources, free_disks(connection))
+            disks = helper_disks(wanted, sources, free_disks(connection))
             connection.createXML(helper_xml(prefix + name, disks), libvirt.VIR_DOMAIN_START_PAUSED)
 
         async with self.starts(name):
@@ -347,19 +345,17 @@ class LibvirtBackups:
                     f"{RESERVE_BYTES / GIB:g} GiB must stay free for guests: {FULL_POOL_REMEDY}"
                 )
 
-    async def _make_scratch(
-        self, files: Mapping[str, PoolFile], sizes_bytes: Mapping[str, int]
-    ) -> None:
+    async def _make_scratch(self, files: Mapping[str, PoolFile], prepared: _Prepared) -> None:
         """Create each disk's scratch file before the backup begins.
 
         Otherwise libvirt has QEMU create the files. QEMU 7.2 then aborts, killing the guest, if
         anyone queries block statistics at that moment.
         """
         for disk, file in files.items():
-            make = functools.partial(
-                volumes.create_disk, pool=file.pool, name=file.name, size_bytes=sizes_bytes[disk]
-            )
-            await self._pools.call(file.pool, make)
+            store, key = store_of(self._pools, file.pool), prepared.disks[disk].key
+            await store.create(file.name, prepared.sizes_bytes[disk], key=key)
+            if key:
+                await self._pools.keys.offer(key)
 
     async def _delete(self, files: Iterable[PoolFile]) -> None:
         by_pool: dict[str, list[str]] = {}
@@ -515,7 +511,7 @@ def _backup_xml(
             disk.set("exportbitmap", _BITMAP)
         else:
             disk.set("backupmode", "full")
-        etree.SubElement(disk, "scratch", file=scratch_paths[name])
+        with_key(etree.SubElement(disk, "scratch", file=scratch_paths[name]), found.key)
     return str(etree.tostring(root, encoding="unicode"))
 
 
@@ -523,31 +519,6 @@ def new_checkpoint(disks: Iterable[LiveDisk], name: str) -> str | None:
     """Return the XML of a new checkpoint; None without a name, or if no disk supports bitmaps."""
     targets = [disk.target for disk in disks if disk.supports_bitmaps]
     return checkpoints.checkpoint_xml(name, targets) if name and targets else None
-
-
-def _helper_disks(
-    wanted: Iterable[WantedDisk], sources: Iterable[DiskSource], formats: Mapping[str, str]
-) -> Iterator[etree._Element]:
-    for index, (disk, source) in enumerate(zip(wanted, sources, strict=True)):
-        element = source.apply(disk_element(disk_target(index), "", disk.name, IoLimits()))
-        driver = element.find("driver")
-        assert driver is not None, "each disk has a driver"
-        driver.set("type", formats.get(disk.files[-1], "qcow2"))
-        yield element
-
-
-def _formats(domain: libvirt.virDomain) -> dict[str, str]:
-    """Return the format of each disk's file, by its name, as the domain's definition says it.
-
-    Adopted VMs may have raw disks. A format is never guessed from data that a guest wrote.
-    """
-    root = parse_xml(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
-    found = {}
-    for disk in () if root is None else root.iterfind("./devices/disk"):
-        layers, driver = layers_of(disk), disk.find("driver")
-        if layers and driver is not None:
-            found[Path(layers[-1].path).name] = str(driver.get("type", "raw"))
-    return found
 
 
 def _close(connection: libvirt.virConnect, name: str, keep: Collection[str] | None) -> None:

@@ -27,7 +27,7 @@ from agent.hypervisor.disk_plan import WHOLE_COPY, CopyMode, DiskCopy
 from agent.hypervisor.disks import CopyNeedsStop
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.storage.checkpoints import read_disks
-from agent.libvirt.storage.qcow2_header import name_in
+from agent.libvirt.storage.qcow2_header import name_in, path_in
 from agent.libvirt.storage.volumes import Backing
 from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.domain import parse_xml
@@ -304,8 +304,9 @@ def copy_bitmaps(domain: libvirt.virDomain, path: str) -> None:
 
 
 def _is_node_of(node: Mapping[str, Any], path: str) -> bool:
-    is_rbd = not path.startswith("/") and not node["file"].startswith("/")
-    return bool(name_in(node["file"]) == name_in(path) if is_rbd else node["file"] == path)
+    found = path_in(node["file"])
+    is_rbd = not path.startswith("/") and not found.startswith("/")
+    return name_in(found) == name_in(path) if is_rbd else found == path
 
 
 def live_disk(domain: libvirt.virDomain, target: str) -> etree._Element:

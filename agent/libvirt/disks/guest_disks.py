@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import logging
 import os
 from collections.abc import Callable, Collection, Mapping
 from functools import partial
@@ -13,11 +12,10 @@ from typing import TypeVar
 
 import libvirt
 from lxml import etree
-from msgspec import Struct
 from msgspec.structs import replace
 
-from agent.hypervisor.definitions import Definitions, ceph_volume, layers_of
-from agent.hypervisor.disk_names import SEED_TARGET, ceph_directory, disk_target
+from agent.hypervisor.definitions import Definitions, ceph_volume
+from agent.hypervisor.disk_names import ceph_directory
 from agent.hypervisor.disk_plan import (
     WHOLE_COPY,
     AttachedDisk,
@@ -28,41 +26,44 @@ from agent.hypervisor.disk_plan import (
     SkippedFile,
     WantedDisk,
 )
-from agent.hypervisor.disks import NO_FREE_PORT, PAUSED, TOO_SMALL, OnProgress
+from agent.hypervisor.disks import TOO_SMALL, OnProgress
 from agent.hypervisor.guest_agents import FROZEN_LIMIT_S, GuestAgents, frozen
-from agent.hypervisor.image_pool import image_of_file
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.definitions.reader import (
     DefinitionReader,
-    Directories,
     file_name,
     has_foreign_files,
     may_exist,
     resolved,
     with_pool_files,
 )
-from agent.libvirt.disks import disk_copies, file_pins, io_control, offline_merges
+from agent.libvirt.disks import disk_copies, io_control, offline_merges
 from agent.libvirt.disks.active_merges import end_early, merge_down
 from agent.libvirt.disks.backups import end_helper
 from agent.libvirt.disks.file_fetch import LibvirtFetch
 from agent.libvirt.disks.leases import note_new_leases
+from agent.libvirt.disks.live_disks import (
+    DiskChain,
+    attach_disk,
+    attached_disks,
+    described_disk,
+    detach_disk,
+    inserted_cds,
+    live_disks,
+    snapshot_element,
+)
 from agent.libvirt.domains import lifecycle as libvirt_domains
-from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.storage import checkpoints, volumes
 from agent.libvirt.storage.ceph_guard import check_responding
 from agent.libvirt.storage.direct_io import BTRFS
 from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX, MERGE_HELPER_PREFIX
 from agent.libvirt.storage.images import file_of_copy
 from agent.libvirt.storage.pools import LibvirtPools
-from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table, disk_bytes
-from agent.libvirt.storage.stores import VolumeStore, store_of
-from agent.libvirt.xml.disk_source import DiskSource, block_job_name
+from agent.libvirt.storage.qcow2_header import HEAD_BYTES, cluster_table, disk_bytes, is_qcow2
+from agent.libvirt.storage.stores import DirectoryStore, VolumeStore, store_of
+from agent.libvirt.xml.disk_source import DiskSource, block_job_name, common_key, key_of_disk
 from agent.libvirt.xml.domain import (
     cdrom_element,
-    disk_element,
-    has_free_port,
-    parse_xml,
-    set_cache_mode,
 )
 from shared.errors import (
     DiskLocked,
@@ -75,20 +76,11 @@ from shared.errors import (
 )
 from shared.messages.file_orders import FileCopy
 from shared.parts.attachments import PoolFile
+from shared.parts.encryption.disk_keys import DiskInClear
 from shared.parts.spec_parts import IoLimits
 from shared.text.units import GIB
 
 T = TypeVar("T")
-
-_log = logging.getLogger("agent.libvirt.disks")
-
-# Block jobs of other tools: NovaCron only merges files that no guest writes to.
-_JOBS_OF_OTHERS: dict[int, str] = {
-    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_PULL: "a block pull",
-    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_COPY: "a copy",
-    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_ACTIVE_COMMIT: "a commit",
-    libvirt.VIR_DOMAIN_BLOCK_JOB_TYPE_BACKUP: "a backup",
-}
 
 # By then the destination has closed the images, or Ceph has noticed its death.
 _RETAKE_AFTER_S = 35.0
@@ -99,13 +91,6 @@ _SNAPSHOT_FLAGS = (
     # libvirt refuses to migrate a domain with snapshot metadata.
     | libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_NO_METADATA
 )
-
-
-class _LiveDisk(Struct, frozen=True):
-    """``paths``: the backing chain of a disk, with the file that is written to first."""
-
-    target: str
-    paths: tuple[str, ...]
 
 
 class LibvirtDisks:
@@ -123,10 +108,12 @@ class LibvirtDisks:
     async def attached(self, name: str, generation: int) -> tuple[AttachedDisk, ...]:
         directories = await self._pools.directories(())
         try:
-            return await self._of(name, generation, lambda domain: _attached(domain, directories))
+            return await self._of(
+                name, generation, lambda domain: attached_disks(domain, directories)
+            )
         except PoolSilent:
-            disks = await self._unchecked(name, generation, _live_disks)
-            return tuple(_described(disk, directories) for disk in disks)
+            disks = await self._unchecked(name, generation, live_disks)
+            return tuple(described_disk(disk, directories) for disk in disks)
 
     def retake_locks(self, name: str, generation: int) -> None:
         """Have an idle guest lock its RBD images again, after a failed migration has taken them.
@@ -168,11 +155,11 @@ class LibvirtDisks:
         await self._of(
             name,
             generation,
-            lambda domain: _attach(domain, source, disk, direct=direct, remote=remote),
+            lambda domain: attach_disk(domain, source, disk, direct=direct, remote=remote),
         )
 
     async def detach(self, name: str, generation: int, target: str) -> None:
-        await self._of(name, generation, lambda domain: _detach(domain, target))
+        await self._of(name, generation, lambda domain: detach_disk(domain, target))
 
     async def set_limits(self, name: str, generation: int, target: str, limits: IoLimits) -> None:
         await self._of(
@@ -184,7 +171,7 @@ class LibvirtDisks:
         return await self._of(name, generation, lambda domain: io_control.io_errors(domain, events))
 
     async def cdroms(self, name: str, generation: int) -> tuple[str | None, ...]:
-        return await self._unchecked(name, generation, _cdroms)
+        return await self._unchecked(name, generation, inserted_cds)
 
     async def change_cd(self, name: str, generation: int, drive: int, image: str | None) -> None:
         path = None
@@ -231,34 +218,46 @@ class LibvirtDisks:
         sizes_gib: Mapping[str, int],
     ) -> tuple[dict[str, DiskSource], int]:
         """Prepare a snapshot; return the sources of its overlays, and libvirt's flags."""
-        flags = _SNAPSHOT_FLAGS
-        if any(file.pool in self._pools.ceph for file in files.values()):
-            # QEMU would create RBD images that grow by writing. The flag holds for all disks.
+
+        def read_tops(domain: libvirt.virDomain) -> list[tuple[DiskChain, int]]:
+            """Return the disks, with their sizes, if the agent must create the overlays."""
+            # Later, they would be in a lower file, where libvirt finds them no more.
+            checkpoints.delete_broken(domain)
+            disks = [disk for disk in live_disks(domain) if disk.target in files]
+            # QEMU would create RBD images that grow by writing, and take seconds for an encrypted
+            # file. The flag for existing files holds for all disks.
+            if not any(disk.key or files[disk.target].pool in self._pools.ceph for disk in disks):
+                return []
+            return [(disk, domain.blockInfo(disk.target)[0]) for disk in disks]
+
+        flags, sources = _SNAPSHOT_FLAGS, {}
+        for disk, size_bytes in await self._of(name, generation, read_tops):
             flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_REUSE_EXT
-            read = partial(_attached, directories=await self._pools.directories(()))
-            for disk in await self._of(name, generation, read):
-                if (file := files.get(disk.target)) is not None:
-                    await self._prepare_overlay(disk, file, sizes_gib.get(file.name, 0))
-        sources = {
-            target: await self._store(file.pool).source(file.name) for target, file in files.items()
-        }
-        # Later, they would be in a lower file, where libvirt finds them no more.
-        await self._of(name, generation, checkpoints.delete_broken)
+            file = files[disk.target]
+            size_gib = sizes_gib.get(file.name, 0)
+            sources[disk.target] = await self._prepare_overlay(disk, size_bytes, file, size_gib)
+        for target in files.keys() - sources.keys():
+            sources[target] = DiskSource(await self._path(files[target].pool, files[target].name))
         return sources, flags
 
-    async def _prepare_overlay(self, disk: AttachedDisk, file: PoolFile, size_gib: int) -> None:
+    async def _prepare_overlay(
+        self, disk: DiskChain, size_bytes: int, file: PoolFile, size_gib: int
+    ) -> DiskSource:
         """Create an empty overlay of a guest's top volume.
 
         That of an earlier attempt is reused, never replaced: libvirt may still switch to it.
         """
-        store, top = self._store(file.pool), disk.files[-1]
+        store, key = self._store(file.pool), disk.key
+        top = file_name(disk.paths[0], await self._pools.directories(()))
         content = await store.content((file.name,))
-        if file.name not in content.sizes_bytes:
-            await store.create(file.name, disk.size_bytes, await store.backing(top))
+        # The creation of an encrypted file replaces one that was never finished.
+        if file.name not in (content.encrypted if key else content.sizes_bytes):
+            await store.create(file.name, size_bytes, await store.backing(top), key=key)
         elif content.below.get(file.name) != top or not await self.is_blank(file.pool, file.name):
             raise HypervisorError(f"pool {file.pool!r} already has a volume {file.name!r}")
         if (ceph := self._pools.ceph.get(file.pool)) is not None:
             await ceph.extend(file.name, size_gib * GIB)
+        return await store.source(file.name)
 
     async def resize(self, name: str, generation: int, target: str, size_gib: int) -> None:
         def resize(domain: libvirt.virDomain) -> None:
@@ -335,7 +334,8 @@ class LibvirtDisks:
             over = await store.backing(mode.below)
         elif mode.shallow:
             over = await self._of(name, generation, partial(disk_copies.backing_of, target=target))
-        await store.create(file.name, int(size_bytes), over)
+        disk = await self._of(name, generation, partial(disk_copies.live_disk, target=target))
+        await store.create(file.name, int(size_bytes), over, key=mode.key or key_of_disk(disk))
         copy = await store.source(file.name)
         await self._of(name, generation, disk_copies.keep_spare_threads)
         await self._of(
@@ -394,11 +394,23 @@ class LibvirtDisks:
     async def may_exist(self, path: str) -> bool:
         return await self._pools.ask_all(lambda connection: may_exist(connection, path))
 
+    async def key_of(self, pool: str, volume: str) -> str:
+        try:
+            return common_key(await self._store(pool).chain(volume))
+        except DiskInClear:
+            return ""
+
     async def is_blank(self, pool: str, volume: str) -> bool:
         store = self._store(pool)
         try:
-            table = cluster_table(await store.read(volume, 0, HEAD_BYTES))
-            return not any(await store.read(volume, *table))
+            head = await store.read(volume, 0, HEAD_BYTES)
+            if (
+                isinstance(store, DirectoryStore)
+                and not is_qcow2(head)
+                and await store.lacks(volume)
+            ):
+                return True  # an encrypted file that was never finished
+            return not any(await store.read(volume, *cluster_table(head)))
         except DiskMissing:
             return False
 
@@ -406,7 +418,7 @@ class LibvirtDisks:
         store, (*_, below, name) = self._store(disk.pool), disk.files
         if (ceph := self._pools.ceph.get(disk.pool)) is not None:
             await ceph.check_closed(below)  # a start only checks the top volume for writers
-        await store.create(name, disk.size_gib * GIB, await store.backing(below))
+        await store.create(name, disk.size_gib * GIB, await store.backing(below), key=disk.key)
 
     async def resize_volume(self, pool: str, volume: str, size_gib: int) -> None:
         await self._store(pool).grow(volume, size_gib * GIB)
@@ -428,7 +440,7 @@ class LibvirtDisks:
     async def end_copies_of(self, name: str) -> None:
         """End the copies within this node that would lock a domain's disks against its start."""
         if local := [fetch for fetch, is_local in self._fetches.items() if is_local]:
-            disks = await self._link.read(lambda found: _live_disks(found.lookupByName(name)))
+            disks = await self._link.read(lambda found: live_disks(found.lookupByName(name)))
             for fetch in local:
                 await fetch.cancel_if_reading([disk.paths[0] for disk in disks])
 
@@ -464,131 +476,3 @@ class LibvirtDisks:
             return function(domain)
 
         return await self._link.read(find)
-
-
-def _attached(domain: libvirt.virDomain, directories: Directories) -> tuple[AttachedDisk, ...]:
-    found = []
-    for disk in _live_disks(domain):
-        job = domain.blockJobInfo(disk.target, 0)
-        found.append(
-            replace(
-                _described(disk, directories),
-                size_bytes=domain.blockInfo(disk.target)[0],
-                busy=bool(job),
-                job=_JOBS_OF_OTHERS.get(job["type"], "") if job else "",
-                merging=disk_copies.merge_progress(job),
-            )
-        )
-    file_pins.remove_unneeded(domain)
-    return tuple(found)
-
-
-def _described(disk: _LiveDisk, directories: Directories) -> AttachedDisk:
-    """Return what is known of a disk without asking QEMU."""
-    files = tuple(file_name(path, directories) for path in reversed(disk.paths))
-    return AttachedDisk(target=disk.target, size_bytes=0, files=files, busy=True)
-
-
-def _cdroms(domain: libvirt.virDomain) -> tuple[str | None, ...]:
-    root = parse_xml(xml_of(domain))
-    if root is None:
-        raise HypervisorError("libvirt's domain XML cannot be parsed")
-    sources = (drive.find("source") for drive in root.iterfind("./devices/disk[@device='cdrom']"))
-    # An empty drive may also have a source element, without a file.
-    files = ("" if source is None else source.get("file", "") for source in sources)
-    return tuple(image_of_file(file) if file else None for file in files)
-
-
-def _attach(
-    domain: libvirt.virDomain, source: DiskSource, disk: WantedDisk, *, direct: bool, remote: bool
-) -> None:
-    # The new disk comes last: migration identifies disks by their order in the spec.
-    last = max((ord(disk.target[-1]) - ord("a") for disk in _live_disks(domain)), default=-1)
-    target = disk_target(last + 1)
-    if target == SEED_TARGET:
-        raise HypervisorError(
-            "no device name is free for another disk: stop the VM and start it again"
-        )
-    element = source.apply(disk_element(target, "", disk.name, disk.limits, remote=remote))
-    set_cache_mode(element, direct=direct)
-    xml = etree.tostring(element, encoding="unicode")
-    note_new_leases(domain, source.path)
-    try:
-        domain.attachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
-    except libvirt.libvirtError as error:
-        if has_free_port(xml_of(domain)):
-            raise
-        raise HypervisorError(NO_FREE_PORT) from error
-    _add_to_persistent(domain, target, xml)
-
-
-def _add_to_persistent(domain: libvirt.virDomain, target: str, xml: str) -> None:
-    """Add a disk to the persistent definition too, although the next start rewrites it.
-
-    After the guest has stopped, only this definition shows overlays that other tools created.
-    """
-    if not domain.isPersistent():
-        return
-    persistent = libvirt.VIR_DOMAIN_AFFECT_CONFIG
-    root = parse_xml(domain.XMLDesc(libvirt.VIR_DOMAIN_XML_INACTIVE))
-    before = None if root is None else root.find(f"./devices/disk/target[@dev='{target}']/..")
-    try:
-        if before is not None:  # left over from a disk that the guest has released
-            domain.detachDeviceFlags(etree.tostring(before, encoding="unicode"), persistent)
-        domain.attachDeviceFlags(xml, persistent)
-    except libvirt.libvirtError as error:
-        _log.warning(
-            "domain %s: cannot add disk %s to its persistent definition: %s",
-            domain.name(),
-            target,
-            error,
-        )
-
-
-def _detach(domain: libvirt.virDomain, target: str) -> None:
-    disk = next((each for each in _live_disks(domain) if each.target == target), None)
-    if disk is None:
-        return
-    if domain.state()[0] == libvirt.VIR_DOMAIN_PAUSED:
-        # QEMU would accept the request, and the guest release the disk when it is resumed, perhaps
-        # long after the caller has given up.
-        raise HypervisorError(PAUSED)
-    xml = etree.tostring(disk_element(target, disk.paths[0], "", IoLimits()), encoding="unicode")
-    try:
-        domain.detachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
-    except libvirt.libvirtError as error:
-        # Without ACPI's hot-plug, a guest takes five seconds for the last request, or still powers
-        # the slot up. It is asked again.
-        if "power indicator blinking" not in str(error):
-            raise
-
-
-def _live_disks(domain: libvirt.virDomain) -> list[_LiveDisk]:
-    root = parse_xml(xml_of(domain))
-    if root is None:
-        raise HypervisorError("libvirt's domain XML cannot be parsed")
-    found = []
-    for disk in root.findall("./devices/disk"):
-        if disk.get("device") == "cdrom":
-            continue
-        target = str(disk.find("target").get("dev"))  # type: ignore[union-attr]
-        paths = tuple(layer.path for layer in reversed(layers_of(disk)))
-        # An adopted guest may have an empty drive.
-        if target != SEED_TARGET and paths:
-            found.append(_LiveDisk(target, paths))
-    return found
-
-
-def snapshot_element(
-    domain: libvirt.virDomain, sources: Mapping[str, DiskSource]
-) -> etree._Element:
-    root = etree.Element("domainsnapshot")
-    listed = etree.SubElement(root, "disks")
-    for target in (disk.target for disk in _live_disks(domain)):
-        if target not in sources:
-            etree.SubElement(listed, "disk", name=target, snapshot="no")
-            continue
-        disk = etree.SubElement(listed, "disk", name=target, snapshot="external")
-        etree.SubElement(disk, "driver", type="qcow2")
-        sources[target].apply(disk, with_backing=False)
-    return root

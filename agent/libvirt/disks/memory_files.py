@@ -13,7 +13,8 @@ from agent.hypervisor.definitions import read_definition
 from agent.hypervisor.memory import FILE_UNUSABLE, OVERLAY_WRITTEN, MemoryProgress
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.disks.disk_copies import ask_qemu
-from agent.libvirt.disks.guest_disks import LibvirtDisks, snapshot_element
+from agent.libvirt.disks.guest_disks import LibvirtDisks
+from agent.libvirt.disks.live_disks import snapshot_element
 from agent.libvirt.domains import lifecycle
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.live.nics import set_link_in

@@ -29,7 +29,7 @@ from agent.libvirt.storage.disk_domains import end_leftover, running_helper
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, with_first_backing
 from agent.libvirt.storage.stores import store_of
-from agent.libvirt.xml.disk_source import DiskSource
+from agent.libvirt.xml.disk_source import DiskSource, key_of_disk
 from agent.libvirt.xml.domain import disk_element
 from shared.errors import HypervisorError
 from shared.parts.attachments import PoolFile
@@ -61,13 +61,14 @@ class LibvirtRestores:
         size_gib: int,
         on_progress: OnProgress,
         mib_per_s: int = 0,
+        key: str = "",
     ) -> None:
         loop = asyncio.get_running_loop()
         disk, store = await self._source(source), store_of(self._pools, file.pool)
         copying = _Copying()
 
         async def create(size_bytes: int) -> DiskSource:
-            await store.create(file.name, size_bytes)
+            await store.create(file.name, size_bytes, key=key or key_of_disk(disk))
             return await store.source(file.name)
 
         def report(done_bytes: int, total_bytes: int) -> None:
@@ -86,7 +87,9 @@ class LibvirtRestores:
         await self._run(run, copying)
         await store.grow(file.name, size_gib * GIB)
 
-    async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
+    async def create_overlay(
+        self, source: Export, file: PoolFile, size_gib: int, key: str = ""
+    ) -> None:
         """Write the overlay's header here: libvirt creates no volume over a network disk, and with
         disk leases it refuses the snapshot of a read-only one, whose new file it locks twice.
         """
@@ -104,7 +107,8 @@ class LibvirtRestores:
                 size_bytes = domain.blockInfo(HELPER_TARGET)[0]
                 domain.blockResize(HELPER_TARGET, size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
 
-        await store.create(file.name, max(await self._run(measure, _Copying()), size_gib * GIB))
+        size_bytes = max(await self._run(measure, _Copying()), size_gib * GIB)
+        await store.create(file.name, size_bytes, key=key)
         await store.write_header(
             file.name, _over(await store.read(file.name, 0, HEAD_BYTES), source)
         )

@@ -31,13 +31,15 @@ from agent.libvirt.disks.backups import CAPTURE_HELPER_PREFIX, LibvirtBackups
 from agent.libvirt.disks.capture_jobs import is_captured
 from agent.libvirt.domains.internal import is_internal
 from agent.libvirt.domains.lifecycle import find_domain, metadata_of
-from agent.libvirt.storage import checkpoints, volumes
+from agent.libvirt.storage import checkpoints
 from agent.libvirt.storage.ceph_guard import check_responding
 from agent.libvirt.storage.checkpoints import LiveDisk
 from agent.libvirt.storage.disk_domains import end_leftover
 from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.stores import store_of
+from agent.libvirt.xml.disk_source import with_key
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.standby_orders import CapturedDisk
 from shared.parts.attachments import PoolFile
@@ -86,11 +88,9 @@ class LibvirtStandbys:
         paths = {}
         for file in files:
             pool, name = file.file.pool, file.file.name
-            size_bytes = disks[file.disk].size_bytes
-            await self._pools.call(
-                pool, partial(volumes.create_disk, pool=pool, name=name, size_bytes=size_bytes)
-            )
-            paths[file.disk] = str(await self._pools.target(pool) / name)
+            store, disk = store_of(self._pools, pool), disks[file.disk]
+            await store.create(name, disk.size_bytes, key=disk.key)
+            paths[file.disk] = (await store.source(name)).path
         changes = {file.disk for file in files if not file.why_whole}
         await self._on(
             source, partial(_begin, source=source, disks=disks, paths=paths, changes=changes)
@@ -201,7 +201,7 @@ def _begin(
         if name in changes:
             disk.set("incremental", base)
         etree.SubElement(disk, "driver", type="qcow2")
-        etree.SubElement(disk, "target", file=paths[name])
+        with_key(etree.SubElement(disk, "target", file=paths[name]), found.key)
     try:
         if backups.record_base(domain, {name: disks[name] for name in changes}, base):
             raise HypervisorError("the dirty bitmaps of its disks were just lost")

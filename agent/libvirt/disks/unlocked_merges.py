@@ -25,7 +25,7 @@ from agent.hypervisor.disks import OnProgress
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.disks.backups import end_helper
 from agent.libvirt.disks.disk_copies import ask_qemu
-from agent.libvirt.disks.file_pins import pin
+from agent.libvirt.disks.file_pins import encryption_of, pin
 from agent.libvirt.disks.offline_merges import (
     check_cancelled,
     copy_bitmaps_to_top,
@@ -38,6 +38,7 @@ from agent.libvirt.storage.disk_domains import LIVE_HELPER_PREFIX, helper_xml
 from agent.libvirt.storage.pools import LibvirtPools
 from agent.libvirt.storage.qcow2_header import PAGE_BYTES, backing_name, name_in, without_bitmaps
 from agent.libvirt.storage.stores import store_of
+from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.domain import disk_element
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.parts.spec_parts import IoLimits
@@ -98,7 +99,7 @@ async def commit(
         for node in ("upper", "lower"):
             ask_qemu(helper, "blockdev-del", **{"node-name": node})
 
-    await _in_helper(link, pools, name, pool, upper, work)
+    await _in_helper(link, pools, name, pool, merge.upper, work)
 
 
 async def set_backing(
@@ -107,36 +108,39 @@ async def set_backing(
     """Implement ``agent.hypervisor.disks.GuestDisks.set_backing_live``."""
     directory, store = await pools.target(pool), store_of(pools, pool)
     await store.read(backing, 0, 1)  # QEMU does not check the name that it writes
+    is_encrypted = bool((await store.source(overlay)).key)
 
     def work(helper: libvirt.virDomain, cancelled: asyncio.Event) -> None:
         pin(helper.connect().lookupByName(name), str(directory / overlay))
         check_cancelled(cancelled)
-        _open(helper, "over", str(directory / overlay), {})
+        # By itself, QEMU would open an encrypted backing file without its key.
+        below = {"backing": nodes_by_volume(helper)[backing]["node-name"]} if is_encrypted else {}
+        _open(helper, "over", str(directory / overlay), below)
         change = {"image-node-name": "over", "backing-file": str(directory / backing)}
         ask_qemu(helper, "change-backing-file", device="over", **change)
         ask_qemu(helper, "blockdev-del", **{"node-name": "over"})  # this flushes the header
 
-    await _in_helper(link, pools, name, pool, str(directory / overlay), work)
+    await _in_helper(link, pools, name, pool, overlay, work)
     if backing_name(await store.read(overlay, 0, PAGE_BYTES)) != backing:
         raise HypervisorError(f"QEMU has not changed the backing file of {overlay!r}")
 
 
 async def _in_helper(
-    link: LibvirtLink, pools: LibvirtPools, name: str, pool: str, path: str, work: _Work
+    link: LibvirtLink, pools: LibvirtPools, name: str, pool: str, volume: str, work: _Work
 ) -> None:
-    """Run ``work`` in a helper that may open the backing chain of ``path``.
+    """Run ``work`` in a helper that may open the backing chain of ``volume``.
 
     In a shared pool, QEMU's lock on a guard file keeps the helpers of other nodes out.
     """
     store, cancelled, guard = store_of(pools, pool), asyncio.Event(), None
     if pool in pools.shared:
-        guard = (await store.source(merge_guard(name))).path
+        guard = (await store.backing(merge_guard(name))).path
         if merge_guard(name) not in await store.names():
-            await store.create(merge_guard(name), MIB)
-    has_guard = asyncio.Event()
+            await store.create(merge_guard(name), MIB, key="")
+    source, has_guard = await store.source(volume), asyncio.Event()
 
     def run(connection: libvirt.virConnect) -> None:
-        with _helper(connection, name, path, guard) as helper:
+        with _helper(connection, name, source, guard) as helper:
             if guard is not None:
                 has_guard.set()
             work(helper, cancelled)
@@ -158,7 +162,7 @@ async def _in_helper(
 
 @contextlib.contextmanager
 def _helper(
-    connection: libvirt.virConnect, name: str, path: str, guard: str | None
+    connection: libvirt.virConnect, name: str, source: DiskSource, guard: str | None
 ) -> Iterator[libvirt.virDomain]:
     """Run a helper for the length of the block; fail if it cannot be ended.
 
@@ -172,7 +176,7 @@ def _helper(
     if guard is not None:
         devices.append(disk_element(disk_target(1), guard, "guard", IoLimits()))
         devices[-1][0].set("type", "raw")  # its creation may have been interrupted
-    disk = disk_element(disk_target(0), path, "merged", IoLimits())
+    disk = source.apply(disk_element(disk_target(0), "", "merged", IoLimits()))
     etree.SubElement(disk, "readonly")
     end_helper(connection, name, LIVE_HELPER_PREFIX)
     xml = helper_xml(LIVE_HELPER_PREFIX + name, devices)
@@ -238,6 +242,7 @@ def _files_below(image: Mapping[str, Any]) -> Iterator[str]:
 
 def _open(helper: libvirt.virDomain, node: str, path: str, options: Mapping[str, object]) -> None:
     file = {"driver": "file", "filename": path, "locking": "off"}
+    options = {**options, **encryption_of(helper, path)}
     ask_qemu(helper, "blockdev-add", driver="qcow2", file=file, **{"node-name": node, **options})
 
 

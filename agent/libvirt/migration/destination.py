@@ -8,20 +8,26 @@ import re
 from pathlib import Path
 
 import libvirt
+from msgspec.structs import replace
 
 from agent.hypervisor.port import (
     HypervisorFacts,
+    MigrationParameters,
 )
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.definitions.layouts import LayOut
 from agent.libvirt.migration import live
 from agent.libvirt.storage import volumes as storage
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.stores import store_of
+from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.tls_policy import POLICY_NAME
 from shared.derived.vm_properties import written_files
 from shared.errors import FieldError, PoolSilent
 from shared.messages.protocol import DestinationLayout
 from shared.messages.queries import DestinationQuestion
+from shared.model import VmSpec
+from shared.parts.encryption.disk_keys import ChainFile
 from shared.runtime import durable_files
 
 log = logging.getLogger(__name__)
@@ -57,7 +63,7 @@ async def find_blockers(
 
 
 def read_layout(
-    connection: libvirt.virConnect, lay_out: LayOut, memory_mib: int, tls_dir: Path
+    connection: libvirt.virConnect, lay_out: LayOut, spec: VmSpec, tls_dir: Path
 ) -> DestinationLayout:
     layout = lay_out(connection)
     return DestinationLayout(
@@ -69,8 +75,32 @@ def read_layout(
         seed_path=layout.seed_path,
         cdrom_paths=layout.cdrom_paths,
         direct_disks=layout.direct_disks,
-        tls_policy=write_tls_policy(tls_dir) if memory_mib >= TLS_12_FROM_MIB else None,
+        tls_policy=write_tls_policy(tls_dir) if spec.memory_mib >= TLS_12_FROM_MIB else None,
+        disk_chains={
+            disk.name: chain
+            for disk, source in zip(spec.disks, layout.disk_sources, strict=False)
+            if (chain := _files_in(source))
+        },
     )
+
+
+async def with_shared_chains(
+    pools: LibvirtPools, outgoing: MigrationParameters
+) -> MigrationParameters:
+    """Read the backing chains of encrypted disks in shared directories again, at the source.
+
+    A merge may have shortened one since the destination has read it.
+    """
+    definition, chains = outgoing.definition, dict(outgoing.layout.disk_chains)
+    for disk, file in zip(definition.spec.disks, definition.volumes(), strict=True):
+        if disk.name in chains and disk.name not in outgoing.copied:
+            here = DiskSource("", await store_of(pools, file.pool).chain(file.name))
+            chains[disk.name] = (chains[disk.name][0], *_files_in(here)[1:])
+    return replace(outgoing, layout=replace(outgoing.layout, disk_chains=chains))
+
+
+def _files_in(source: DiskSource) -> tuple[ChainFile, ...]:
+    return tuple(layer for layer in source.chain if isinstance(layer, ChainFile))
 
 
 def write_tls_policy(directory: Path) -> str | None:

@@ -147,6 +147,7 @@ def check_source(
         machine=facts.machine,
         cpu_xml=cpu_xml,
         virtualization=facts.domain_type,
+        qemu="" if blockers else qemu_version(domain),
     )
 
 

@@ -161,7 +161,7 @@ class CephPool(RbdStore):
         """Create a disk from the pool's base image; it appears only once it is complete."""
         base = await self.backing(base_volume(disk.image), disk.format.value)
         if not disk.copied:
-            await self.create(disk.volume, disk.size_gib * GIB, base)
+            await self.create(disk.volume, disk.size_gib * GIB, base, key=disk.key)
             return
         overlay, copy = (
             PoolFile(pool=disk.pool, name=f"{disk.volume}.{part}.qcow2")
@@ -169,7 +169,7 @@ class CephPool(RbdStore):
         )
         await restores.end_leftover(copy)
         await self.clear(disk.volume)
-        await self.create(overlay.name, disk.size_gib * GIB, base)
+        await self.create(overlay.name, disk.size_gib * GIB, base, key=disk.key)
         await restores.copy(overlay, copy, disk.size_gib, _ignore)
         await self.delete(overlay.name)
         await self._call("rename", copy.name, disk.volume)

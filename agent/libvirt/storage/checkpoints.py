@@ -22,6 +22,7 @@ from msgspec import Struct
 from agent.hypervisor.definitions import layers_of
 from agent.hypervisor.standbys import CHECKPOINT_PREFIX, FOREIGN_CHECKPOINT_PREFIX
 from agent.libvirt.domains.hung import xml_of
+from agent.libvirt.xml.disk_source import key_of_disk
 from agent.libvirt.xml.domain import parse_xml
 from shared.errors import HypervisorError
 from shared.records.backups import checkpoint_name
@@ -55,7 +56,8 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
 
     ``allocated_bytes`` is the space that all its files take, and ``changed_bytes`` has, by
     checkpoint, how much is dirty in the topmost file. ``outgrown`` checkpoints begin in a backing
-    file of another size, whose bitmap QEMU cannot merge with the topmost one.
+    file of another size, whose bitmap QEMU cannot merge with the topmost one. ``key`` is the id of
+    its key, which files with its data need too.
     """
 
     target: str
@@ -68,6 +70,7 @@ class LiveDisk(Struct, frozen=True, kw_only=True):
     allocated_bytes: int = 0
     changed_bytes: Mapping[str, int] = {}
     outgrown: frozenset[str] = frozenset()
+    key: str = ""
 
 
 def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
@@ -100,6 +103,7 @@ def read_disks(domain: libvirt.virDomain) -> tuple[LiveDisk, ...]:
                 allocated_bytes=_allocated_bytes(image),
                 changed_bytes={name: each["count"] for name, each in bitmaps.items()},
                 outgrown=_outgrown(domain, image) if bitmaps else frozenset(),
+                key=key_of_disk(disk),
             )
         )
     return tuple(found)

@@ -3,7 +3,7 @@
 The content of copies is transferred through streams, byte for byte. libvirt also guesses formats
 from file content, which is never relied on, since the creator of an image controls that content. So
 an overlay of a copy always names the recorded format, and for a full copy, libvirt converts such an
-overlay into a new volume.
+overlay into a new volume. It cannot encrypt one quickly, so a helper domain makes that copy.
 """
 
 from __future__ import annotations
@@ -29,9 +29,11 @@ from agent.hypervisor.image_pool import (
 from agent.hypervisor.restores import DiskRestores
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage.encrypted_files import is_unfinished
 from agent.libvirt.storage.file_claims import Use
 from agent.libvirt.storage.file_users import FileUsers
 from agent.libvirt.storage.pools import LibvirtPools
+from agent.libvirt.storage.stores import store_of
 from agent.libvirt.storage.streams import OpenVolume, download, upload
 from agent.libvirt.storage.volumes import (
     Backing,
@@ -133,13 +135,19 @@ class LibvirtImages:
             over = below is not None and Path(below).parent == pool_target(connection, self._pool)
             return DiskFacts(
                 over=image_of_file(below) if over and below is not None else None,
-                unfinished=bool(_temporary_overlays(found, volume)),
+                unfinished=bool(_temporary_overlays(found, volume)) or is_unfinished(known),
             )
 
         return await self._pools.call(pool, read)
 
     async def create_overlay(self, disk: ImageDisk) -> None:
-        await self._pools.call(disk.pool, lambda connection: self._create_overlay(connection, disk))
+        if not disk.key:
+            await self._pools.call(disk.pool, lambda found: self._create_overlay(found, disk))
+            return
+        path = await self._pools.target(self._pool) / file_of_copy(disk.image)
+        await self._pools.call(self._pool, lambda connection: self._copy(connection, disk.image))
+        store, below = store_of(self._pools, disk.pool), Backing(str(path), disk.format.value)
+        await store.create(disk.volume, disk.size_gib * GIB, below, key=disk.key)
 
     async def overlay_base_image(self, disk: ImageDisk) -> bool:
         ceph = self._pools.ceph.get(disk.pool)
@@ -166,13 +174,21 @@ class LibvirtImages:
             measure = functools.partial(self._restores.free_bytes, disk.pool)
             needed_bytes = space.keep_free_bytes(disk.pool) + size_bytes
             await space.make_space(disk.pool, needed_bytes, measure, disk.size_gib * GIB)
+        copy = PoolFile(pool=disk.pool, name=disk.volume)
+        if disk.key:
+            await self._restores.end_leftover(copy)
         await self._pools.call(
             disk.pool, lambda connection: self._begin(connection, disk, unfinished_name)
         )
-        await self._link.run_long(
-            functools.partial(_flatten, disk=disk, unfinished_name=unfinished_name)
-        )
-        await self.flush()
+        if disk.key:
+            # The overlay stays empty, so it can be in clear.
+            overlay = PoolFile(pool=disk.pool, name=unfinished_name)
+            await self._restores.copy(overlay, copy, disk.size_gib, lambda *_: None, key=disk.key)
+        else:
+            await self._link.run_long(
+                functools.partial(_flatten, disk=disk, unfinished_name=unfinished_name)
+            )
+            await self.flush()
         await self._pools.call(
             disk.pool, functools.partial(_delete_one, disk=disk, name=unfinished_name)
         )
@@ -245,7 +261,8 @@ def file_of_copy(image: str) -> str:
 
 
 def _unfinished_name(disk: ImageDisk) -> str:
-    return f"{disk.volume}.{disk.attempt}"
+    # AppArmor lets libvirt find the backing file of a helper's disk only with this suffix.
+    return f"{disk.volume}.{disk.attempt}{'.qcow2' if disk.key else ''}"
 
 
 def _temporary_overlays(pool: libvirt.virStoragePool, volume: str) -> list[str]:

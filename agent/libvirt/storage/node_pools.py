@@ -90,7 +90,7 @@ class LibvirtNodePools:
     def _open(self, pool: DesiredPool) -> CephPool:
         from agent.libvirt.storage.ceph_pool import CephPool
 
-        return CephPool(self._link, pool, self._settings.ceph_python)
+        return CephPool(self._link, pool, self._settings.ceph_python, self._pools.keys)
 
     async def close(self) -> None:
         for ceph in self._pools.ceph.values():

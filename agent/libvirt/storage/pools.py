@@ -27,6 +27,7 @@ from agent.libvirt.connection_pool import ConnectionPool, LibvirtCall
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import directory_pools, volumes
 from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
+from agent.libvirt.storage.key_secrets import LibvirtKeys
 from agent.libvirt.storage.pool_check import write_fault
 from agent.libvirt.storage.pool_mounts import PoolMounts, servers_of
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
@@ -69,6 +70,8 @@ class LibvirtPools:
         self.faults: dict[str, str] = {}
         self.ceph: Mapping[str, CephPool] = {}
         self.space = PoolSpace()
+        self.keys = LibvirtKeys(link)
+        self.files_socket = settings.files_socket
         self._link = link
         self._settings = settings
         self._mounts = PoolMounts(settings.mounts_file)

@@ -34,6 +34,11 @@ _LENGTH_AT = 100
 _EXTENSION = struct.Struct(">II")
 _BACKING_FORMAT = 0xE2792ACA
 _FEATURE_NAMES = 0x6803F857
+# This one has the offset and the length of the LUKS header.
+_LUKS_POINTER = 0x0537BE77
+_POINTER = struct.Struct(">QQ")
+_ENCRYPTION = slice(32, 36)
+_LUKS = 2
 # The rest of a version 3 header: disk size, encryption, L1 table, refcount table, snapshots and
 # feature bits, the binary logarithm of a refcount's bits, and the header's length.
 _REST = struct.Struct(">QIIQQI36xII")
@@ -44,7 +49,7 @@ _HAS_BITMAPS = 1
 _INCOMPATIBLE_AT = 79
 _HAS_DATA_FILE = 4
 # Where a header has its encryption, its number of snapshots, and its incompatible features.
-_UNUSED_IN_PLAIN = (slice(32, 36), slice(60, 64), slice(72, 80))
+_UNUSED_IN_PLAIN = (_ENCRYPTION, slice(60, 64), slice(72, 80))
 # The length of a version 2 header, and the cluster sizes that QEMU opens: 512 bytes to 2 MiB.
 _V2_BYTES = 72
 _CLUSTER_BITS = range(9, 22)
@@ -60,27 +65,50 @@ def disk_bytes(head: bytes) -> int:
     return int(_REST.unpack_from(head, _HEADER.size)[0])
 
 
-def empty_file(size_bytes: int) -> bytes:
-    """Return an empty file: one cluster each of header, refcount table and refcounts, then L1."""
+def empty_file(size_bytes: int, luks: bytes = b"") -> bytes:
+    """Return an empty file: one cluster each of header, refcount table and refcounts, then L1.
+
+    An encrypted file ends with its ``luks`` header.
+    """
     cluster = HEAD_BYTES
     entries = -(-size_bytes // (cluster * cluster // _ENTRY_BYTES))
-    table_clusters = -(-entries * _ENTRY_BYTES // cluster)
+    luks_at = 3 * cluster + -(-entries * _ENTRY_BYTES // cluster) * cluster
+    clusters = -(-(luks_at + len(luks)) // cluster)
     header = _HEADER.pack(_MAGIC, 3, 0, 0, cluster.bit_length() - 1)
-    header += _REST.pack(
-        size_bytes, 0, entries, 3 * cluster, cluster, 1, 4, len(header) + _REST.size
-    )
-    parts = (header, struct.pack(">Q", 2 * cluster), struct.pack(">H", 1) * (3 + table_clusters))
-    return b"".join(part.ljust(cluster, b"\0") for part in parts) + bytes(table_clusters * cluster)
+    encryption, header_bytes = _LUKS if luks else 0, len(header) + _REST.size
+    header += _REST.pack(size_bytes, encryption, entries, 3 * cluster, cluster, 1, 4, header_bytes)
+    if luks:
+        header += _EXTENSION.pack(_LUKS_POINTER, _POINTER.size) + _POINTER.pack(luks_at, len(luks))
+    parts = (header, struct.pack(">Q", 2 * cluster), struct.pack(">H", 1) * clusters)
+    tables = b"".join(part.ljust(cluster, b"\0") for part in parts).ljust(luks_at, b"\0")
+    return (tables + luks).ljust(clusters * cluster, b"\0")
 
 
-def name_in(path: str) -> str:
-    """Return the name of the volume that a path, or QEMU's JSON for an RBD image, refers to."""
+def is_encrypted(head: bytes) -> bool:
+    return is_qcow2(head) and any(head[_ENCRYPTION])
+
+
+def luks_offset(head: bytes) -> int | None:
+    """Return where a file has its LUKS header; None if it has none."""
+    for _, kind, data in _extensions(head):
+        if kind == _LUKS_POINTER and len(data) == _POINTER.size:
+            return int(_POINTER.unpack(data)[0])
+    return None
+
+
+def path_in(path: str) -> str:
+    """Return a path, or the file or RBD image in QEMU's JSON for an encrypted or remote volume."""
     with contextlib.suppress(ValueError, KeyError, TypeError, RecursionError):
         options = json.loads(path.removeprefix("json:"))
         while "file" in options:
             options = options["file"]
-        return str(options["image"])
-    return Path(path).name
+        return str(options["filename" if "filename" in options else "image"])
+    return path
+
+
+def name_in(path: str) -> str:
+    """Return the name of the volume that a path, or QEMU's JSON, refers to."""
+    return Path(path_in(path)).name
 
 
 def backing_name(head: bytes) -> str | None:

@@ -12,7 +12,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import contextlib
-import json
 import re
 from collections.abc import Collection, Iterable, Sequence
 
@@ -20,30 +19,27 @@ import libvirt
 from lxml import etree
 from msgspec import Struct
 
-from agent.hypervisor.disk_names import CEPH_SECRET_PREFIX, ceph_directory, disk_target
+from agent.hypervisor.disk_names import CEPH_SECRET_PREFIX, ceph_directory
 from agent.hypervisor.disk_plan import PoolVolumes
-from agent.hypervisor.restores import Export, short_name
+from agent.hypervisor.restores import Export
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.domains.internal import HELPER_PREFIX
-from agent.libvirt.storage import checkpoints, qcow2_header
+from agent.libvirt.storage import qcow2_header
 from agent.libvirt.storage.ceph_client import CephClient
-from agent.libvirt.storage.disk_domains import running_helper
+from agent.libvirt.storage.encrypted_files import empty_volume, key_in
+from agent.libvirt.storage.growing import grow_by_helper
+from agent.libvirt.storage.key_secrets import LibvirtKeys
 from agent.libvirt.storage.rbd_data import RbdData
 from agent.libvirt.storage.volumes import Backing
-from agent.libvirt.xml.disk_source import DiskSource, RbdImage
-from agent.libvirt.xml.domain import disk_element
+from agent.libvirt.xml.disk_source import CHAIN_MAX, DiskSource, RbdImage, common_key, export_in
 from shared.derived.ceph_images import image_of_volume
 from shared.errors import DiskLocked, DiskMissing, HypervisorError, PoolAtWork, PoolSilent
 from shared.messages.pools import DesiredPool
 from shared.parts.attachments import PoolFile
-from shared.parts.spec_parts import IoLimits
 from shared.text.units import GIB, MIB
 
 _OVERLAY_INDEX = "novacron.overlays"
 # Half of the worker's threads, so that a listing delays no other call.
 _READS_AT_ONCE_MAX = 8
-# libvirt opens no longer chain; this also ends one that has a loop.
-_CHAIN_MAX = 200
 _PROBE_VALID_S = 1.0
 
 
@@ -68,15 +64,19 @@ class _Volume(Struct, frozen=True):
     size_bytes: int
     used_bytes: int
     backing: str | None
+    is_encrypted: bool = False
 
 
 class RbdStore:
-    def __init__(self, link: LibvirtLink, pool: DesiredPool, python: Sequence[str]) -> None:
+    def __init__(
+        self, link: LibvirtLink, pool: DesiredPool, python: Sequence[str], keys: LibvirtKeys
+    ) -> None:
         assert pool.ceph is not None, "it is a Ceph pool"
         self.name = pool.name
         self.client = CephClient(pool.name, pool.ceph, pool.key, python)
         self._call = self.client.call
         self._link = link
+        self._keys = keys
         self._reads = asyncio.Semaphore(_READS_AT_ONCE_MAX)
         self._secret_lock = asyncio.Lock()
         self._probed: tuple[Collection[str], float] = ((), 0.0)
@@ -100,6 +100,7 @@ class RbdStore:
             allocated_bytes={name: volume.used_bytes for name, volume in volumes.items()},
             below={name: volume.backing for name, volume in volumes.items() if volume.backing},
             has_base_images=True,
+            encrypted=frozenset(name for name, volume in volumes.items() if volume.is_encrypted),
         )
 
     async def usage(self) -> tuple[int, int]:
@@ -116,12 +117,14 @@ class RbdStore:
 
     async def used_bytes(self, name: str) -> int:
         """Return the space that a volume takes with its backing chain."""
-        images = [layer.name for layer in await self._chain(name) if isinstance(layer, RbdImage)]
+        images = [layer.name for layer in await self.chain(name) if isinstance(layer, RbdImage)]
         return sum(volume.used_bytes for volume in await self._inspect_all(images) if volume)
 
     async def source(self, name: str) -> DiskSource:
-        """Read a volume's backing chain, and give libvirt the key: it forgets it at a restart."""
-        chain = await self._chain(name)
+        """Read a volume's backing chain, and give libvirt the keys, which a restart loses."""
+        chain = await self.chain(name)
+        if key := common_key(chain):
+            await self._keys.offer(key)
         async with self._secret_lock:
             await self._link.read(self._set_secret)
         return DiskSource(f"{ceph_directory(self.name)}/{name}", chain)
@@ -129,10 +132,10 @@ class RbdStore:
     async def backing(self, name: str, format: str = "qcow2") -> Backing:
         return Backing(f"rbd:{self.client.source.pool}/{name}", format)
 
-    async def ensure(self, name: str, size_gib: int, *, make: bool) -> None:
+    async def ensure(self, name: str, size_gib: int, *, make: bool, key: str) -> None:
         await self.probe()  # a start then waits with its permit unused
         if make and not await self.has(name):
-            await self.create(name, size_gib * GIB)
+            await self.create(name, size_gib * GIB, key=key)
         size_bytes = qcow2_header.disk_bytes(await self._header(name))
         if size_bytes < size_gib * GIB or (make and size_bytes != size_gib * GIB):
             raise HypervisorError(
@@ -140,10 +143,12 @@ class RbdStore:
                 f"not {size_gib}"
             )
 
-    async def create(self, name: str, size_bytes: int, over: Backing | None = None) -> None:
-        data = qcow2_header.empty_file(size_bytes)
+    async def create(
+        self, name: str, size_bytes: int, over: Backing | None = None, *, key: str
+    ) -> None:
+        passphrase = key and self._keys.passphrase(key)
+        data = await asyncio.to_thread(empty_volume, size_bytes, over, key, passphrase)
         if over is not None:
-            data = qcow2_header.with_first_backing(data, over.path, over.format)
             await self.read(qcow2_header.name_in(over.path), 0, 1)  # raises if it is missing
         await self.create_image(name, data)
 
@@ -160,16 +165,8 @@ class RbdStore:
             return
         await self.check_closed(name)
         await self.extend(name, size_bytes)
-        source, target = await self.source(name), disk_target(0)
-        helper = f"{HELPER_PREFIX}grow-{short_name(PoolFile(pool=self.name, name=name))}"
-
-        def grow(connection: libvirt.virConnect) -> None:
-            disk = source.apply(disk_element(target, "", name, IoLimits()))
-            with running_helper(connection, helper, disk) as domain:
-                checkpoints.delete_broken(domain)
-                domain.blockResize(target, size_bytes, libvirt.VIR_DOMAIN_BLOCK_RESIZE_BYTES)
-
-        await self._link.act(grow)
+        file, source = PoolFile(pool=self.name, name=name), await self.source(name)
+        await self._link.act(lambda found: grow_by_helper(found, file, source, size_bytes))
 
     async def extend(self, name: str, size_bytes: int) -> bool:
         """Make a volume's RBD image large enough for a disk size; False if it is open."""
@@ -215,7 +212,7 @@ class RbdStore:
         """Let a helper read a volume's chain beside a guest. If it took their locks, it would
         blocklist a guest that has lost Ceph for a while.
         """
-        for layer in await self._chain(name):
+        for layer in await self.chain(name):
             if isinstance(layer, RbdImage) and not is_base_image(layer.name):
                 await self._call("lock_on_read", layer.name, False)
 
@@ -254,22 +251,23 @@ class RbdStore:
     async def _header(self, name: str) -> bytes:
         return await self.read(name, 0, qcow2_header.PAGE_BYTES)
 
-    async def _chain(self, name: str) -> tuple[RbdImage | Export, ...]:
+    async def chain(self, name: str) -> tuple[RbdImage | Export, ...]:
         """Return a volume and its backing images. A base image's header, which a user has
         written, is never read.
         """
         chain, format = list[RbdImage](), "qcow2"
-        while len(chain) < _CHAIN_MAX:
-            chain.append(RbdImage(self.name, self.client.source, name, format))
+        while len(chain) < CHAIN_MAX:
             if is_base_image(name) or format != "qcow2":
-                return tuple(chain)
+                return (*chain, RbdImage(self.name, self.client.source, name, format))
             head = await self._header(name)
+            key = await key_in(self.read, name, head)
+            chain.append(RbdImage(self.name, self.client.source, name, format, key))
             if not (below := qcow2_header.backing_file(head)):
                 return tuple(chain)
-            if (export := _export_in(below)) is not None:
+            if (export := export_in(below)) is not None:
                 return (*chain, export)
             name, format = qcow2_header.name_in(below), qcow2_header.backing_format(head)
-        raise HypervisorError(f"volume {chain[0].name!r} has over {_CHAIN_MAX} backing images")
+        raise HypervisorError(f"volume {chain[0].name!r} has over {CHAIN_MAX} backing images")
 
     async def _relatives(self, near: Collection[str]) -> list[str]:
         """Return the volumes of some families, and of those that may have overlays of them."""
@@ -297,12 +295,5 @@ class RbdStore:
             return None
         if not qcow2_header.is_qcow2(head):
             return _Volume(size_bytes, used_bytes, None)
-        return _Volume(qcow2_header.disk_bytes(head), used_bytes, qcow2_header.backing_name(head))
-
-
-def _export_in(backing: str) -> Export | None:
-    """Return the export of a vault that a header names, while a guest runs from its backup."""
-    with contextlib.suppress(ValueError, KeyError, TypeError):
-        options = json.loads(backing.removeprefix("json:"))["file"]
-        return Export(options["server"]["path"], options["export"])
-    return None
+        backing, is_encrypted = qcow2_header.backing_name(head), qcow2_header.is_encrypted(head)
+        return _Volume(qcow2_header.disk_bytes(head), used_bytes, backing, is_encrypted)

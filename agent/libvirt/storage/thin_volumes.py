@@ -21,9 +21,8 @@ _LINE = r": \d+ \d+ thin-pool \d+ \d+/\d+ (\d+)/([1-9]\d*) \S+ (\w+)"
 
 def real_space(directory: Path, sysfs: Path = SYSFS, status: Path = STATUS) -> tuple[int, int]:
     """Return the size and the free bytes of a directory's storage. Raises OSError."""
-    found, device = os.statvfs(directory), directory.stat().st_dev
+    found, pool = os.statvfs(directory), thin_pool_of(directory, sysfs)
     size_bytes, free_bytes = found.f_blocks * found.f_frsize, found.f_bavail * found.f_frsize
-    pool = _thin_pool(sysfs / f"dev/block/{os.major(device)}:{os.minor(device)}")
     if pool is None:
         return size_bytes, free_bytes
     pool_bytes = int((pool / "size").read_text()) * _SECTOR_BYTES
@@ -36,6 +35,11 @@ def real_space(directory: Path, sysfs: Path = SYSFS, status: Path = STATUS) -> t
                 pool_bytes * int(line[1]) // int(line[2]) if line[3] == "rw" else pool_bytes
             )
     return min(size_bytes, pool_bytes), max(0, min(free_bytes, pool_bytes - used_bytes))
+
+
+def thin_pool_of(directory: Path, sysfs: Path) -> Path | None:
+    device = directory.stat().st_dev
+    return _thin_pool(sysfs / f"dev/block/{os.major(device)}:{os.minor(device)}")
 
 
 def _thin_pool(device: Path) -> Path | None:

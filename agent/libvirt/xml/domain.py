@@ -93,7 +93,7 @@ class DomainLayout(Struct, frozen=True, kw_only=True):
     console. ``devices`` are the node's addresses of the PCI devices that the guest gets, and
     ``usb_devices`` its USB devices. ``direct_disks`` says for each disk whether it uses direct I/O.
     ``shared_pools`` are the pools that other nodes use too. ``disk_sources`` resolve the paths of
-    disks in Ceph pools.
+    disks that are encrypted or in Ceph pools.
     """
 
     domain_type: str

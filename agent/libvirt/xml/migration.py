@@ -16,7 +16,7 @@ from agent.hypervisor.definitions import ceph_volume
 from agent.hypervisor.disk_names import SEED_TARGET
 from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.xml.density import set_mergeable
-from agent.libvirt.xml.disk_source import set_access
+from agent.libvirt.xml.disk_source import DiskSource, common_key, key_of_disk, set_access
 from agent.libvirt.xml.domain import METADATA_TAG, parse_xml, set_cache_mode
 from agent.libvirt.xml.limits import drop_lifted_cpu_limit
 from agent.libvirt.xml.nwfilter import interface_of, update_filters
@@ -24,6 +24,7 @@ from agent.libvirt.xml.tls_policy import add_tls_policy, drop_tls_policy
 from shared.errors import HypervisorError
 from shared.messages.protocol import DestinationLayout
 from shared.model import VmSpec
+from shared.parts.encryption.disk_keys import DiskInClear
 from shared.parts.pools import CephSource
 
 _CDROMS = "./devices/disk[@device='cdrom']"
@@ -91,6 +92,7 @@ def destination_xml(
         assert parent is not None, "a layer is inside a disk"
         if ceph_volume(parent.find("source")) is None:
             parent.remove(layer)
+    _set_chains(disks, definition, layout)
     for source in root.findall("./devices/disk//source"):
         if (volume := ceph_volume(source)) is not None and ceph and volume.pool in ceph:
             set_access(source, volume.pool, ceph[volume.pool])
@@ -105,6 +107,25 @@ def destination_xml(
     for log in root.findall("./devices/serial/log") + root.findall("./devices/console/log"):
         log.set("file", layout.console_log_path)
     return str(etree.tostring(root, encoding="unicode"))
+
+
+def _set_chains(
+    sources: list[etree._Element], definition: DomainDefinition, layout: DestinationLayout
+) -> None:
+    """Name the new node's files of each encrypted disk in a directory, which libvirt cannot find.
+
+    Raises DiskInClear unless they have the key that the disk has here.
+    """
+    for source, spec in zip(sources, definition.spec.disks, strict=False):
+        disk, chain = source.getparent(), layout.disk_chains.get(spec.name, ())
+        assert disk is not None, "a source is inside a disk"
+        if ceph_volume(source) is not None:
+            continue
+        if key_of_disk(disk) != (key := common_key(chain)):
+            raise DiskInClear(f"disk {spec.name!r} is not encrypted alike on both nodes")
+        if key:
+            there = DiskSource("", chain).apply(etree.Element("disk"))
+            disk.extend(there.findall("backingStore"))
 
 
 def _set_bridges(

@@ -511,7 +511,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The source VM of import {{ $labels.import }} is running again"
+          summary: "The old guest of {{ $labels.import }} is running again"
           runbook_url: docs/runbooks/old-guest-runs.md
       - alert: NovaCronOldGuestUnwatched
         expr: novacron:import_old_guest_unwatched > 0

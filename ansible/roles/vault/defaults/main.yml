@@ -8,6 +8,8 @@ vault_directories:
   - /srv/backups
 # The minimum age in days before a backup can be deleted. The control plane cannot override it.
 vault_min_age_days: 7
+# Installs boto3, which transfers of disks to and from AWS need.
+vault_aws: false
 # Additional settings for vault.toml, by section.
 vault_settings: {}
 # Joins again despite existing certificates: for a vault that was removed, or whose certificates have expired.

@@ -27,6 +27,10 @@ argument_specs:
         description: The minimum age in days before a backup can be deleted.
         type: float
         default: 7
+      vault_aws:
+        description: Whether to install boto3, which transfers of disks to and from AWS need.
+        type: bool
+        default: false
       vault_settings:
         description: Additional settings for C(vault.toml), by section.
         type: dict

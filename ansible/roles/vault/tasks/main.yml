@@ -5,10 +5,8 @@
     name: novacron.cluster.release
     tasks_from: packages
   vars:
-    release_packages:
-      - borgbackup
-      - openssh-client
-      - rclone
+    # qemu-nbd reads the images that are imported from OpenStack.
+    release_packages: "{{ ['borgbackup', 'openssh-client', 'rclone'] + (['qemu-utils'] if 'clouds' in vault_settings else []) }}"
     release_recommended: false
 
 - name: Install the vault
@@ -52,6 +50,28 @@
         group: root
         mode: "0644"
       when: vault_unit_directory is not changed or not ansible_check_mode
+
+    # `..` is resolved after the link, so it is the directory of the current version.
+    - name: Install the extra for AWS offline, with hash checks
+      ansible.builtin.command:
+        argv:
+          - /opt/novacron/current/vault/bin/python
+          - -m
+          - pip
+          - install
+          - --disable-pip-version-check
+          - --no-index
+          - --require-hashes
+          - --find-links
+          - wheels
+          - --requirement
+          - requirements.txt
+        chdir: /opt/novacron/current/vault/../extras/aws
+      register: vault_extra
+      changed_when: "'Successfully installed' in vault_extra.stdout"
+      when:
+        - vault_aws | bool
+        - not ansible_check_mode
 
     - name: Write the vault's configuration
       ansible.builtin.template:
