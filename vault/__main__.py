@@ -88,6 +88,10 @@ def main() -> None:
 def _load(path: Path) -> VaultConfig:
     config = load_config(path, VaultConfig, os.environ)
     check_identity(config)
+    if config.clouds.hosts:
+        from shared.providers.origins import checked_origins
+
+        checked_origins(config.clouds)
     return config
 
 
@@ -103,7 +107,7 @@ async def serve(config: VaultConfig, load: Callable[[], VaultConfig]) -> None:
     state_dir = config.state_dir.absolute()
     with _only_one(state_dir):
         engines = Engines(state_dir / "borg", _holder(state_dir), state_dir / ".ssh")
-        vault = VaultService(engines, state_dir, config.min_age_days, clock)
+        vault = VaultService(engines, state_dir, config.min_age_days, clock, config.clouds)
         listener = Listener(vault, tls, clock)
         listener.start(listening_at(config.listen, reached_at(config)[0]))
         log.info("serving", extra={"vault": config.name})

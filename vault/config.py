@@ -9,6 +9,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 
 from shared.errors import ConfigInvalid, FieldError
+from shared.providers.settings import CloudSettings
 from shared.runtime.config import Address, LogLevel
 from shared.runtime.ids import looks_like_id
 from shared.text.addresses import host_and_port
@@ -60,6 +61,7 @@ class VaultConfig(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True)
     min_age_days: Annotated[float, Meta(ge=0, description="days, 0 or more")] = 7
     log_level: LogLevel = "info"
     tls: TlsConfig | None = None
+    clouds: CloudSettings = CloudSettings()
 
 
 def check_identity(config: VaultConfig) -> None:

@@ -2,7 +2,8 @@
 
 A restore outlives this process: the guest that runs from its backup connects again with the same
 token, and a new engine opens the backup. A backup does not; the next one reads what it missed. A
-copy from an import source goes on from its last commit when it is asked for again.
+copy from an import source goes on from its last commit when it is asked for again. An
+upload is never stored, since its request has a cloud's key.
 """
 
 from __future__ import annotations
@@ -23,7 +24,14 @@ from msgspec.structs import replace
 from shared.derived.problems import problem_of
 from shared.errors import BackupDamaged, Disconnected, NovacronError, Unavailable
 from shared.messages.source_calls import CopyDisks
-from shared.messages.vault import OfferDisks, SaveDisks, Stage, VaultJobState, VerifyBackup
+from shared.messages.vault import (
+    OfferDisks,
+    SaveDisks,
+    Stage,
+    UploadDisks,
+    VaultJobState,
+    VerifyBackup,
+)
 from shared.records.backups import Backup
 from shared.relay.credentials import TOKEN_BYTES
 from shared.runtime import durable_files
@@ -48,7 +56,7 @@ UNUSED_LIMIT_S = 7 * 86400.0
 EXPORT_UNUSED_LIMIT_S = 600.0
 _SUFFIX = ".json"
 
-EngineRequest = SaveDisks | CopyDisks | OfferDisks | VerifyBackup
+EngineRequest = SaveDisks | CopyDisks | OfferDisks | VerifyBackup | UploadDisks
 
 
 class _StoredJob(Struct, frozen=True, kw_only=True):
@@ -78,7 +86,9 @@ class _Job:
         self.engine: Engine | None = None
         self.opened = threading.Event()
         self.was_open = False
-        self.changed_s = 0.0
+        self.changed_s = self.polled_s = 0.0
+        # An upload whose retryable failure was reported begins again with the next request.
+        self.is_spent = False
 
     @property
     def is_offer(self) -> bool:
@@ -120,8 +130,9 @@ class Jobs:
         """Return a job's state, and start the job if it is new. Raises NovacronError."""
         with self._lock:
             job = self._jobs.get(job_id)
-            if job is None:
+            if job is None or job.is_spent:
                 job = self._jobs[job_id] = _Job(request, _new_tokens(request))
+            job.polled_s = self._clock.boottime_s()
             if job.expires:
                 job.changed_s = self._clock.boottime_s()
             problem = job.state.problem
@@ -136,10 +147,12 @@ class Jobs:
         with self._lock:
             if job.state.base_missing:
                 self._forget(job_id)
+            if isinstance(request, UploadDisks) and job.state.problem is not None:
+                job.is_spent = job.state.problem.retryable
             return replace(job.state, admits_replicas=job.is_export)
 
     def read_now(self, target: str, vm: str) -> set[str]:
-        """Return the backups of a VM that a restore, an export or a verification reads."""
+        """Return the backups of a VM that a restore, export, upload or verification reads."""
         with self._lock:
             return {
                 job.request.backup
@@ -191,6 +204,9 @@ class Jobs:
                 if idle_s > (EXPORT_UNUSED_LIMIT_S if job.expires else UNUSED_LIMIT_S):
                     log.warning("an offer was closed: nobody is reading it", extra={"work": job_id})
                     self.end(job_id)
+            elif isinstance(job.request, UploadDisks):
+                if now_s - job.polled_s > EXPORT_UNUSED_LIMIT_S:
+                    self.end(job_id)
             elif stage in (Stage.DONE, Stage.FAILED):
                 if idle_s > FINISHED_TTL_S:
                     self.end(job_id)
@@ -228,7 +244,7 @@ class Jobs:
     def _keep(self, job_id: str, job: _Job) -> None:
         """Store what the next process has to know of the work. Raises OSError."""
         request = job.request
-        if isinstance(request, VerifyBackup | CopyDisks):
+        if isinstance(request, VerifyBackup | CopyDisks | UploadDisks):
             return
         if isinstance(request, SaveDisks):
             request = replace(request, record=b"")
@@ -325,7 +341,7 @@ class Jobs:
 
 
 def _new_tokens(request: EngineRequest) -> dict[str, str]:
-    if isinstance(request, VerifyBackup | CopyDisks):
+    if isinstance(request, VerifyBackup | CopyDisks | UploadDisks):
         return {}
     disks = request.sizes_bytes if isinstance(request, SaveDisks) else request.disks
     return {disk: secrets.token_hex(TOKEN_BYTES) for disk in disks}

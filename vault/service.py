@@ -35,6 +35,7 @@ from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,
+    CheckCloud,
     DeleteBackups,
     EndJob,
     FileRead,
@@ -51,12 +52,14 @@ from shared.messages.vault import (
     SaveDisks,
     TargetAdopted,
     TargetMade,
+    UploadDisks,
     VaultAnswer,
     VaultRequest,
     VaultStatus,
     VerifyBackup,
 )
 from shared.model import DEFAULT_TENANT
+from shared.providers.settings import CloudSettings
 from shared.records.backups import Backup
 from shared.runtime.clock import Clock
 from shared.runtime.ids import ALPHABET
@@ -98,7 +101,12 @@ class VaultService:
     """All that a vault does for replicas; called from several threads."""
 
     def __init__(
-        self, engines: Engines, state_dir: Path, min_age_days: float, clock: Clock
+        self,
+        engines: Engines,
+        state_dir: Path,
+        min_age_days: float,
+        clock: Clock,
+        clouds: CloudSettings | None = None,
     ) -> None:
         self._engines = engines
         self._state_dir = state_dir
@@ -108,7 +116,7 @@ class VaultService:
         self.watch = TargetWatch(self._targets, engines, clock)
         self.jobs = Jobs(engines, state_dir / "works", clock, self._order_of)
         self.copies = Copies(self._targets, engines, state_dir, min_age_days, clock)
-        self._routes = SourceRoutes(state_dir / ".ssh")
+        self._routes = SourceRoutes(state_dir / ".ssh", clouds)
         self.sources = Sources(self._routes, state_dir / "sources", clock)
         # By URL: when a target was searched for leftovers.
         self._searched_s: dict[str, float] = {}
@@ -122,6 +130,8 @@ class VaultService:
             SaveDisks: self._save,
             OfferDisks: lambda asked: self._check(asked.work, asked),
             VerifyBackup: lambda asked: self._check(asked.work, asked),
+            CheckCloud: self._check_cloud,
+            UploadDisks: self._upload,
             EndJob: self._end_job,
             ReadRecord: self._read_record,
             DeleteBackups: self._delete,
@@ -260,6 +270,15 @@ class VaultService:
         check_disks(asked.disks)
         return self._backup_status(asked)
 
+    def _check_cloud(self, asked: CheckCloud) -> Accepted:
+        self.sources.answer(asked)
+        return Accepted()
+
+    def _upload(self, asked: UploadDisks) -> VaultAnswer:
+        if not asked.artifacts:
+            raise ValidationFailed((FieldError("/artifacts", "missing", "names no disk"),))
+        return self._check(asked.work, asked)
+
     def _backup_status(self, asked: SaveDisks | CopyDisks) -> VaultAnswer:
         known = self._targets.get(asked.target)
         if not known.is_used:
@@ -359,6 +378,15 @@ class VaultService:
             }
         if isinstance(asked, CopyDisks):
             return self._copy_order(asked, access)
+        if isinstance(asked, UploadDisks):
+            return {
+                "do": "send",
+                **access,
+                "vm": asked.vm,
+                "backup": asked.backup,
+                "route": self._routes.to_cloud(asked.account),
+                "artifacts": asked.artifacts,
+            }
         if isinstance(asked, OfferDisks):
             return {
                 "do": "offer",
@@ -391,6 +419,7 @@ class VaultService:
                 for disk in asked.disks
             ],
             "at_rest": asked.at_rest,
+            "snapshots": asked.snapshots,
             "record": asked.record.decode(),
             "vm_name": about.name,
             "tenant": about.tenant,

@@ -14,9 +14,13 @@ from pathlib import Path
 from typing import NamedTuple
 from urllib.parse import unquote
 
+import msgspec
+
 from shared.errors import FieldError, SourceFailed, SourceUnreachable, Unavailable, ValidationFailed
 from shared.messages.source_calls import HostKeyRead
+from shared.parts.cloud_instance import Account
 from shared.parts.import_sources import CERTIFICATE_KEY, SourcePlace
+from shared.providers.settings import CloudSettings
 from shared.runtime import durable_files
 from vault.engine.order_types import Route
 from vault.engines import KEY_NAME, SSH_LIMITS, make_missing_key
@@ -80,12 +84,14 @@ def parse_url(url: str) -> SourceUrl:
 class SourceRoutes:
     """``directory`` has the vault's ssh key, and a file for each host key that it was given."""
 
-    def __init__(self, directory: Path) -> None:
-        self._directory = directory
+    def __init__(self, directory: Path, clouds: CloudSettings | None = None) -> None:
+        self._directory, self._clouds = directory, clouds or CloudSettings()
 
     def find(self, place: SourcePlace) -> Route:
         """Return the route to a source. Raises ValidationFailed, Unavailable."""
         check_ids(source=place.source)
+        if place.cloud is not None:
+            return self.to_cloud(place.cloud, place.url, place.source)
         if place.url.startswith(VSPHERE):
             return self._to_vsphere(place)
         url = parse_url(place.url)
@@ -106,6 +112,24 @@ class SourceRoutes:
             "local": [],
             "authorized_line": line,
             "place": {"source": place.source, "kind": url.kind, "directory": url.directory},
+        }
+
+    def to_cloud(self, account: Account, url: str = "", source: str = "") -> Route:
+        """Return the route to a cloud. It has the account's key: never store or log it."""
+        clouds = self._clouds
+        return {
+            "url": url or account.url,
+            "ssh": [],
+            "local": _local_command("vault.clouds"),
+            "authorized_line": "",
+            "place": {
+                "source": source,
+                "account": msgspec.json.encode(account).decode(),
+                "hosts": " ".join(clouds.hosts),
+                "ca": "" if clouds.ca is None else str(clouds.ca.absolute()),
+                "allow_http": "yes" if clouds.allow_http else "",
+                "scratch": str(self._directory.with_name("scratch")),
+            },
         }
 
     def read_host_key(self, text: str) -> HostKeyRead:
@@ -131,14 +155,12 @@ class SourceRoutes:
             message = f"is not a certificate's digest: expected {CERTIFICATE_KEY} and base64"
             raise ValidationFailed((FieldError("/host_key", "bad_format", message),))
         self._directory.mkdir(mode=0o700, exist_ok=True)
-        # It gets nothing of the environment, in which a copy's engine has the target's passphrase.
-        packages = f"PYTHONPATH={os.pathsep.join(map(os.path.abspath, sys.path))}"
         login = {"user": url.user, "password": place.password, "login": place.login}
         server = {"address": url.address, "port": str(url.port), "host_key": place.host_key}
         return {
             "url": place.url,
             "ssh": [],
-            "local": ["env", "-i", packages, sys.executable, "-m", "vault.vsphere"],
+            "local": _local_command("vault.vsphere"),
             "authorized_line": "",
             "place": {"source": place.source, "marks": str(self._directory), **server, **login},
         }
@@ -150,6 +172,12 @@ class SourceRoutes:
             return f"restrict {Path(f'{key}.pub').read_text('utf-8').strip()}"
         except (OSError, subprocess.SubprocessError) as error:
             raise Unavailable(f"the vault cannot generate its SSH key: {error}") from error
+
+
+def _local_command(module: str) -> list[str]:
+    # It gets nothing of the environment, in which an engine has the target's passphrase.
+    packages = f"PYTHONPATH={os.pathsep.join(map(os.path.abspath, sys.path))}"
+    return ["env", "-i", packages, sys.executable, "-m", module]
 
 
 def _vsphere_url(url: str) -> SourceUrl:

@@ -38,6 +38,7 @@ from shared.messages.source_calls import (
     VmsFound,
 )
 from shared.messages.source_vms import OldGuest, OldPower
+from shared.messages.vault import CheckCloud
 from shared.runtime.clock import Clock
 from vault.engine.faults import Fault
 from vault.engine.order_types import Route
@@ -57,7 +58,7 @@ JOB_LIMIT_S = 180.0
 RESULT_TTL_S = 15.0
 
 SourceRequest = ListVms | InspectGuests | ShutDownGuest | LockGuest | ReleaseGuest
-JobRequest = ReadHostKey | SourceRequest
+JobRequest = ReadHostKey | CheckCloud | SourceRequest
 
 
 class _Job:
@@ -65,7 +66,7 @@ class _Job:
 
     def __init__(self, request: JobRequest) -> None:
         self.request = request
-        self.source = "" if isinstance(request, ReadHostKey) else request.place.source
+        self.source = request.place.source if isinstance(request, SourceRequest) else ""
         self.decided: Decided | None = getattr(request, "decided", None)
         self.keys = _keys(request) if self.decided is not None else ()
         self.result: Future[SourceAnswer] = Future()
@@ -85,7 +86,9 @@ class Sources:
 
     def answer(self, request: JobRequest) -> SourceAnswer:
         """Answer a request; a repeated one joins the job of the first. Raises NovacronError."""
-        route = None if isinstance(request, ReadHostKey) else self._routes.find(request.place)
+        route = self._routes.find(request.place) if isinstance(request, SourceRequest) else None
+        if isinstance(request, CheckCloud):
+            route = self._routes.to_cloud(request.account)
         with self._lock:
             self.clean_up()
             job = self._jobs.get(request) or self._begin(_Job(request), route)
@@ -223,11 +226,13 @@ class Sources:
 
 
 def _url(request: JobRequest) -> str:
+    if isinstance(request, CheckCloud):
+        return request.account.url
     return request.url if isinstance(request, ReadHostKey) else request.place.url
 
 
 def _keys(request: JobRequest) -> tuple[str, ...]:
-    if isinstance(request, ReadHostKey | ListVms):
+    if isinstance(request, ReadHostKey | CheckCloud | ListVms):
         return ()
     return request.keys if isinstance(request, InspectGuests) else (request.key,)
 
@@ -239,6 +244,8 @@ def _superseded(key: str) -> StateConflict:
 def _order(request: JobRequest) -> dict[str, Any]:
     """Return the importer's order for a request."""
     match request:
+        case CheckCloud():
+            return {"do": "check_cloud"}
         case ListVms():
             narrowed = {"folder": request.folder, "at_most": request.at_most}
             purpose = {"for_rollback": request.for_rollback, "uuid": request.uuid}

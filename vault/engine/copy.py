@@ -95,7 +95,12 @@ class _Copy:
     def make(self) -> dict[str, Any]:
         order = self._order
         self._report({"event": "progress", "done": 0})
-        asked = {"key": order["key"], "disks": order["disks"], "at_rest": order["at_rest"]}
+        asked: dict[str, Any] = {
+            "key": order["key"],
+            "disks": order["disks"],
+            "at_rest": order["at_rest"],
+        }
+        asked["snapshots"] = order["snapshots"]
         connection = SourceConnection(order["route"], {"do": "copy", **asked})
         try:
             has_base = self._load_base()
@@ -170,6 +175,9 @@ class _Copy:
     def _next_frame(self) -> tuple[bytes, bytes, bytes]:
         try:
             frame = self._frames.get(timeout=IDLE_TIMEOUT_S)
+            # Only an importer on the vault is trusted to limit its own waits.
+            while self._order["route"]["local"] and frame == (frames.ALIVE, b"", b""):
+                frame = self._frames.get(timeout=IDLE_TIMEOUT_S)
         except Empty:
             what = f"{self._order['route']['url']} has sent nothing for {IDLE_TIMEOUT_S:g} s"
             raise Fault(UNREACHABLE, f"{what}: its storage may be unresponsive") from None

@@ -47,16 +47,7 @@ def write_qcow2(disk: ArchivedDisk, output: BinaryIO) -> None:
     All tables come first, since the disk's map is known before its data.
     """
     pointers, data_clusters = _pointers(disk)
-    second = -(-len(pointers) // POINTERS)
-    first = -(-second // POINTERS)
-    tables = 1 + first + second
-    blocks = counts = 1
-    while True:  # the counts take clusters, which are counted, too
-        total = tables + blocks + counts + data_clusters
-        if blocks * COUNTS >= total and counts * POINTERS >= blocks:
-            break
-        blocks = -(-total // COUNTS)
-        counts = -(-blocks // POINTERS)
+    first, second, blocks, counts, total = _layout(pointers, data_clusters)
     at_counts, at_blocks = CLUSTER, (1 + counts) * CLUSTER
     at_first = at_blocks + blocks * CLUSTER
     at_second = at_first + first * CLUSTER
@@ -76,6 +67,26 @@ def write_qcow2(disk: ArchivedDisk, output: BinaryIO) -> None:
             output.write(piece)
             output.write(bytes(-len(piece) % CLUSTER))
     output.flush()
+
+
+def qcow2_bytes(disk: ArchivedDisk) -> int:
+    """Return how much ``write_qcow2`` writes."""
+    return _layout(*_pointers(disk))[-1] * CLUSTER
+
+
+def _layout(pointers: list[int], data_clusters: int) -> tuple[int, int, int, int, int]:
+    """Return the clusters of both levels of pointers, of both levels of counts, and of the file."""
+    second = -(-len(pointers) // POINTERS)
+    first = -(-second // POINTERS)
+    tables = 1 + first + second
+    blocks = counts = 1
+    while True:  # the counts take clusters, which are counted, too
+        total = tables + blocks + counts + data_clusters
+        if blocks * COUNTS >= total and counts * POINTERS >= blocks:
+            break
+        blocks = -(-total // COUNTS)
+        counts = -(-blocks // POINTERS)
+    return first, second, blocks, counts, total
 
 
 def _pointers(disk: ArchivedDisk) -> tuple[list[int], int]:

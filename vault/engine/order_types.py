@@ -92,7 +92,7 @@ class SaveOrder(Access):
 class Route(TypedDict):
     """How to reach a source: ssh's arguments before the command, and ``place`` for the importer.
 
-    For vSphere, ``local`` is the command of an importer that runs on the vault.
+    For vSphere and clouds, ``local`` is the command of an importer that runs on the vault.
     """
 
     url: str
@@ -119,9 +119,20 @@ class CopyOrder(Access):
     disks: list[SourceDisk]
     # The final copy: the guest must be off, and its disks are locked while they are read.
     at_rest: bool
+    snapshots: dict[str, str]
     record: str
     vm_name: str
     tenant: str
+
+
+class SendOrder(Access):
+    """Upload disks to a cloud: see ``UploadDisks``."""
+
+    do: Literal["send"]
+    vm: str
+    backup: str
+    route: Route
+    artifacts: dict[str, str]
 
 
 class OfferOrder(Access):
@@ -195,7 +206,7 @@ class FetchOrder(Access):
 
 
 BucketOrder = ClaimOrder | UploadOrder | FetchOrder
-JobOrder = SaveOrder | CopyOrder | OfferOrder | VerifyOrder
+JobOrder = SaveOrder | CopyOrder | SendOrder | OfferOrder | VerifyOrder
 Order = (
     TargetOrder
     | ReadFileOrder

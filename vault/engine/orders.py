@@ -49,6 +49,10 @@ def execute(order: Order, descriptors: list[int], channel: Channel) -> None:
     elif order["do"] == "copy":
         _reply(channel, copy(place, order, channel.send))
         _keep_reserve(place)
+    elif order["do"] == "send":
+        from vault.engine.send import send
+
+        _reply(channel, send(place, order, channel.send))
     elif order["do"] == "free":
         leftovers.free(place, order["vm"])
         _reply(channel, {})

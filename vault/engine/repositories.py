@@ -218,6 +218,27 @@ def _compact(place: Place, name: str) -> None:
         shutil.rmtree(directory, ignore_errors=True)
 
 
+def check_complete(place: Place, name: str) -> None:
+    """Raise Fault if a repository in a directory lacks its index, or the commit that this names.
+
+    borg would take the segments after the last commit for an aborted backup, and delete them at
+    the next write. Any read rebuilds the index, and so hides the gap.
+    """
+    if place.is_remote:
+        return
+    url = place.repository(name)
+    with _lock(url, "commit", fcntl.LOCK_EX, FLOCK_WAIT_S), _open(url, writes=False) as repository:
+        indexed = repository.get_index_transaction_id()
+        committed = repository.io.get_segments_transaction_id()
+    if indexed is None or committed is None or committed < indexed:
+        detail = (
+            f"{url} is incomplete, and the next backup would delete data there: finish copying it. "
+            "If the rest is lost, move it away, or run `borg check --repository-only` on it as the "
+            "vault's user, which gives up its incomplete backups"
+        )
+        raise Fault("unfit_place", detail)
+
+
 def forget_history(place: Place, name: str) -> None:
     """Forget what this vault knows of a repository, which another one has written to since.
 

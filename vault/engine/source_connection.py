@@ -52,7 +52,8 @@ class SourceConnection:
         self._ssh = subprocess.Popen(command, stdin=pipe, stdout=pipe, stderr=pipe, cwd="/")
         self._output = cast(IO[bytes], self._ssh.stdout)
         with contextlib.suppress(OSError):
-            fcntl.fcntl(self._output, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+            for stream in (self._output, cast(IO[bytes], self._ssh.stdin)):
+                fcntl.fcntl(stream, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
         self._listener = threading.Thread(target=self._listen, daemon=True)
         self._listener.start()
         threading.Thread(target=self._write, daemon=True).start()

@@ -28,6 +28,7 @@ from vault.engine.repositories import (
     TARGET,
     Opened,
     Place,
+    check_complete,
     commit_deletion,
     committing,
     compact,
@@ -57,15 +58,19 @@ def make(place: Place) -> None:
 
 
 def adopt(place: Place) -> Mapping[str, Any]:
-    """Survey a target that another vault may have written to."""
+    """Survey a target that another vault may have written to. Raises Fault if it is incomplete."""
     require(place)
+    check_complete(place, TARGET)
     with reading(place, TARGET):
         pass  # the passphrase is right
-    for name in (TARGET, *vms(place)):
+    names = (TARGET, *vms(place))
+    for name in names:
         # Only the history tells whether what is there is a copy that has yet to end.
         for kind in (unfinished.UNFINISHED, unfinished.UNCOMPACTED):
             unfinished.clear(settings.home, unfinished.Unfinished(place.url, name), kind)
+    for name in names:
         with contextlib.suppress(Repository.DoesNotExist):
+            check_complete(place, name)
             forget_history(place, name)
     return survey(place)
 

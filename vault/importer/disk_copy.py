@@ -31,11 +31,11 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
     key, is_final = order["key"], order["at_rest"]
     if host.uses_qemu_nbd and shutil.which("qemu-nbd") is None:
         raise SourceRequestFailed(NO_QEMU_NBD)
-    before = _poll(host, key)
-    images = _find_images(host, order, before)
+    before = poll(host, key)
+    images = find_images(host, order, before)
     # A poll reads the power state and then the stamp. Only a second poll shows that the guest was
     # off while it had this stamp.
-    is_off = _is_off(host, before) and _stayed_off(host, before, _poll(host, key))
+    is_off = _is_off(host, before) and _stayed_off(host, before, poll(host, key))
     if is_final and not is_off:
         raise SourceRequestFailed(
             f"{before.name} is not confirmed off, so the final copy cannot be taken"
@@ -46,21 +46,21 @@ def copy_disks(host: Host, order: Dict[str, Any], link: VaultLink) -> Dict[str, 
         sums, image = link.receive(frames.SUMS), images[disk["ref"]]
         export = _open(image, is_final, is_off) if host.uses_qemu_nbd else host.open_disk(image)
         try:
-            _DiskSender(link, export, disk, sums, tolerates_errors=not is_off).send()
+            DiskSender(link, export, disk, sums, tolerates_errors=not is_off).send()
         finally:
             export.close()
     if not is_off:
         return {"many_moments": True}
-    after = _poll(host, key)
+    after = poll(host, key)
     is_off = _stayed_off(host, before, after)
     if is_final and not is_off:
         raise SourceRequestFailed(f"{before.name} was started or written to during the final copy")
-    if is_final and _options(_find_images(host, order, after)) != _options(images):
+    if is_final and _options(find_images(host, order, after)) != _options(images):
         raise SourceRequestFailed(f"the disks of {before.name} changed during the final copy")
     return {"many_moments": not is_off}
 
 
-def _poll(host: Host, key: str) -> VmState:
+def poll(host: Host, key: str) -> VmState:
     state = host.states([key]).get(key)
     if state is None:
         raise SourceRequestFailed(f"it no longer has the VM {key}")
@@ -81,7 +81,7 @@ def _options(images: Dict[str, Image]) -> Dict[str, Any]:
     return {ref: image.options for ref, image in images.items()}
 
 
-def _find_images(host: Host, order: Dict[str, Any], state: VmState) -> Dict[str, Image]:
+def find_images(host: Host, order: Dict[str, Any], state: VmState) -> Dict[str, Image]:
     """Return the images by ref, if the VM has those of the order. Raises SourceRequestFailed."""
     for code, message in state.obstacles:
         if code in ("container", "other_node", "unreadable"):
@@ -124,7 +124,7 @@ def _shared(options: Any) -> Any:
     return {**nodes, "read-only": True, "force-share": True} if "driver" in nodes else nodes
 
 
-class _DiskSender:
+class DiskSender:
     """Sends one disk. With ``tolerates_errors``, an unreadable part stays as in the last copy."""
 
     def __init__(

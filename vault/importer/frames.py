@@ -20,6 +20,10 @@ MAY_I, RESULT, FAULT = b"?", b"R", b"F"
 SILENT = b"U"
 # A number of parts that are as in the last copy, or zeros; or one part's sum and its data.
 SAME, ZEROS, DATA = b"S", b"Z", b"D"
+# For an upload to a cloud. The importer asks for a disk with JSON, and gets its SIZE, then a PIECE
+# for each MORE: an offset and data. An empty piece ends the disk.
+WANT, MORE, SIZE, PIECE = b"W", b"M", b"l", b"p"
+OFFSET = struct.Struct("!Q")
 
 PART_BYTES = 1024 * 1024
 SUM_BYTES = 32

@@ -35,7 +35,10 @@ Order = Dict[str, Any]
 _hosts: List[Host] = []
 
 
-def main(host_of: Optional[Callable[[Order], Host]] = None) -> None:
+def main(
+    host_of: Optional[Callable[[Order], Host]] = None,
+    execute: Optional[Callable[[Any, Order, VaultLink], Any]] = None,
+) -> None:
     signal.alarm(0)
     # A handler, since programs would inherit that a signal is ignored.
     for number in (signal.SIGHUP, signal.SIGTERM):
@@ -46,7 +49,7 @@ def main(host_of: Optional[Callable[[Order], Host]] = None) -> None:
     try:
         order = json.loads(link.receive(frames.ORDER).decode())
         _hosts.append((host_of or _host_of)(order))
-        result = _ORDERS[order["do"]](_hosts[0], order, link)
+        result = (execute or carry_out)(_hosts[0], order, link)
         kind, text = frames.RESULT, json.dumps(result, ensure_ascii=False)
     except SourceSilent as error:
         kind, text = frames.SILENT, str(error)
@@ -58,6 +61,10 @@ def main(host_of: Optional[Callable[[Order], Host]] = None) -> None:
         link.send(kind, text.encode("utf-8", "replace"))
     finally:
         _end()
+
+
+def carry_out(host: Host, order: Order, link: VaultLink) -> Any:
+    return _ORDERS[order["do"]](host, order, link)
 
 
 def _end() -> None:

@@ -20,6 +20,7 @@ class VaultLink:
 
     def __init__(self, on_loss: Callable[[], None]) -> None:
         self._on_loss = on_loss
+        self._sending = threading.Lock()
         self._output = os.fdopen(os.dup(1), "wb")
         os.dup2(2, 1)  # whatever else is printed must not get between the frames
         self._frames: Queue[Tuple[bytes, bytes]] = Queue()
@@ -30,10 +31,11 @@ class VaultLink:
             threading.Thread(target=function, daemon=True).start()
 
     def send(self, kind: bytes, *pieces: Union[bytes, bytearray]) -> None:
-        self._output.write(frames.HEADER.pack(kind, sum(len(each) for each in pieces)))
-        for piece in pieces:
-            self._output.write(piece)
-        self._output.flush()
+        with self._sending:
+            self._output.write(frames.HEADER.pack(kind, sum(len(each) for each in pieces)))
+            for piece in pieces:
+                self._output.write(piece)
+            self._output.flush()
 
     def receive(self, kind: bytes, limit_s: Optional[float] = None) -> bytes:
         """Return the body of the next frame, which has to be of this kind. Raises
