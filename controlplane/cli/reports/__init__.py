@@ -1,0 +1,1 @@
+"""Answers GraphQL queries in the client, from the lists of the API."""

@@ -1,0 +1,1 @@
+"""Tests of `novacron graphql` against a simulated cluster."""

@@ -1,0 +1,1 @@
+"""Tests of the controller for Kubernetes with real nodes, guests and OVN."""

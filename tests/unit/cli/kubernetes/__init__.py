@@ -1,0 +1,1 @@
+"""Tests of the controller for Kubernetes that need no server."""
