@@ -207,7 +207,7 @@ class SimulatedCluster:
         root, clock = self._files.root, self._setup.clock
         rng, windows = random.SystemRandom(), Windows()
         encryptor = read_key_ring(EncryptionConfig(keys=root / ENCRYPTION_KEYS))
-        self.fabric.vaults = vaults = SimulatedVaults(clock)
+        self.fabric.vaults = self.vaults = vaults = SimulatedVaults(clock)
         add_source(vaults.reached(VAULT_ADDRESS))
         add_vcenter(vaults.reached(VAULT_ADDRESS))
         adapters = _adapters(encryptor, self._ovn.add_replica(LOOPBACK))

@@ -104,7 +104,9 @@ silence.created silence.deleted silence.ended
 ssh_key.created ssh_key.deleted
 standby.changed standby.created standby.deleted
 template.created template.deleted template.shared
-tenant.changed tenant.created tenant.deleted
+tenant.changed tenant.created tenant.deleted tenant.key_available tenant.key_changed
+tenant.key_created tenant.key_destroyed tenant.key_destruction_scheduled tenant.key_recovered
+tenant.key_refused tenant.key_restored tenant.key_sent tenant.key_unreachable
 tenant_network.changed tenant_network.created tenant_network.deleted
 user.changed user.created user.deleted user.login_added user.password_changed user.role_granted
 user.role_revoked user.second_factor_begun user.second_factor_ended
@@ -113,19 +115,20 @@ vm.absent vm.adopted vm.arrived vm.as_recorded vm.attach_volume_requested vm.bac
 vm.backup_failed vm.change_failed vm.changed vm.changed_outside vm.clone_requested vm.cloned
 vm.crashed vm.created vm.delete_requested vm.delete_snapshot_requested vm.deleted vm.departed
 vm.departure_cancelled vm.detach_volume_requested vm.disk_moved vm.displaced vm.eject_cd_requested
-vm.expired vm.expiry_cancelled vm.exported vm.failed vm.failed_over vm.files_kept
+vm.encrypted vm.expired vm.expiry_cancelled vm.exported vm.failed vm.failed_over vm.files_kept
 vm.files_merged_outside vm.found_released vm.gone vm.grow_disk_requested vm.image_changed
 vm.insert_cd_requested vm.io_failed vm.left_recovery_plan vm.leftover vm.limit_disk_requested
 vm.located vm.lost_with_node vm.merge_failed vm.migrate_requested vm.migrated vm.migrating
-vm.migration_undone vm.move_disk_requested vm.nic_added vm.nic_changed vm.nic_removed vm.node_lost
-vm.not_found vm.not_ready vm.pause_requested vm.paused vm.placed vm.purged vm.ran_twice vm.ready
-vm.reboot_failed vm.reboot_requested vm.rebound vm.reclaimed vm.recovered vm.released
-vm.removal_cancelled vm.removal_started vm.remove_disk_requested vm.replicated vm.replication_ended
-vm.reset_failed vm.reset_requested vm.resize_postponed vm.resized vm.restarting vm.restore_requested
-vm.restored vm.resume_requested vm.revert_requested vm.rule_warned vm.running vm.shut_off
-vm.shutdown_requested vm.snapshot_requested vm.standby_placed vm.start_failed vm.start_requested
-vm.started_from_standby vm.starting vm.stop_requested vm.stopped vm.stopping_for_maintenance
-vm.tpm_rejected vm.tpm_reset vm.undeleted vm.unproven
+vm.migration_undone vm.move_disk_requested vm.moved_to_cloud vm.nic_added vm.nic_changed
+vm.nic_removed vm.node_lost vm.not_found vm.not_ready vm.old_guest_runs vm.pause_requested vm.paused
+vm.placed vm.purged vm.ran_twice vm.ready vm.reboot_failed vm.reboot_requested vm.rebound
+vm.reclaimed vm.recovered vm.released vm.removal_cancelled vm.removal_started
+vm.remove_disk_requested vm.replicated vm.replication_ended vm.reset_failed vm.reset_requested
+vm.resize_postponed vm.resized vm.restarting vm.restore_requested vm.restored vm.resume_requested
+vm.returned vm.revert_requested vm.rule_warned vm.running vm.shut_off vm.shutdown_requested
+vm.snapshot_requested vm.standby_placed vm.start_failed vm.start_requested vm.started_from_standby
+vm.starting vm.stop_requested vm.stopped vm.stopping_for_maintenance vm.tpm_rejected vm.tpm_reset
+vm.undeleted vm.unproven
 vm_group.changed vm_group.created vm_group.degraded vm_group.delete_requested vm_group.deleted
 vm_group.recovered vm_group.rule_warned vm_group.scaled
 volume.created volume.deleted volume.files_kept volume.purged volume.released
@@ -140,8 +143,8 @@ admission_rule.change admission_rule.create admission_rule.delete admission_rule
 admission_rule.unexempt
 alert_route.create alert_route.delete alert_route.test
 api_key.create api_key.create_admin api_key.delete
-backup.accept backup.delete backup.download backup.download_files backup.export backup.list_files
-backup.verify
+backup.accept backup.cloud_restore backup.delete backup.download backup.download_files backup.export
+backup.list_files backup.verify
 backup_plan.change backup_plan.create backup_plan.delete
 backup_target.adopt backup_target.copy backup_target.create backup_target.delete
 backup_target.recover backup_target.stop_copy
@@ -188,20 +191,22 @@ silence.create silence.delete
 ssh_key.create ssh_key.delete
 standby.change standby.create standby.delete
 template.create template.delete template.share
-tenant.change tenant.create tenant.delete
+tenant.change tenant.create tenant.create_key tenant.delete tenant.destroy_key tenant.erase_key
+tenant.restore_key tenant.send_key tenant.set_key
 tenant_network.change tenant_network.create tenant_network.delete
 user.add_login user.begin_second_factor user.change user.create user.delete user.end_second_factor
 user.grant_role user.lock_second_factor user.log_out_at_provider user.lose_groups user.revoke_role
 user.set_password
 vault.create vault.delete vault.join
 vm.add_nic vm.adopt vm.apply_recommendation vm.attach_volume vm.backup vm.capture vm.change vm.clone
-vm.clone_copy vm.console_screenshot vm.console_serial vm.console_vnc vm.create vm.delete
-vm.delete_snapshot vm.depart vm.detach_volume vm.dismiss_recommendation vm.download vm.eject_cd
-vm.expire vm.export vm.grow_disk vm.import vm.insert_cd vm.limit_disk vm.locate vm.manage vm.merge
-vm.migrate vm.move_disk vm.pause vm.peer_migrate vm.purge vm.read_cloud_init vm.reboot vm.reclaim
-vm.recover vm.release vm.remove_disk vm.remove_nic vm.remove_tpm vm.replicate vm.reset vm.reset_tpm
-vm.restore vm.resume vm.revert vm.revert_restart vm.set_nic vm.shutdown vm.snapshot vm.soft_shutdown
-vm.standby_start vm.start vm.stop vm.undelete vm.undismiss_recommendation
+vm.clone_copy vm.cloud_migrate vm.cloud_return vm.confirm_off vm.console_screenshot
+vm.console_serial vm.console_vnc vm.create vm.delete vm.delete_snapshot vm.depart vm.detach_volume
+vm.dismiss_recommendation vm.download vm.eject_cd vm.encrypt vm.expire vm.export vm.grow_disk
+vm.import vm.insert_cd vm.limit_disk vm.locate vm.manage vm.merge vm.migrate vm.move_disk vm.pause
+vm.peer_migrate vm.purge vm.read_cloud_init vm.reboot vm.reclaim vm.recover vm.release
+vm.remove_disk vm.remove_nic vm.remove_tpm vm.replicate vm.reset vm.reset_tpm vm.restore vm.resume
+vm.revert vm.revert_restart vm.set_nic vm.shutdown vm.snapshot vm.soft_shutdown vm.standby_start
+vm.start vm.stop vm.undelete vm.undismiss_recommendation
 vm_group.change vm_group.create vm_group.delete vm_group.rollback vm_group.scale
 volume.create volume.delete volume.dismiss_recommendation volume.protect volume.purge volume.recover
 volume.restore volume.undelete volume.undismiss_recommendation volume.unprotect

@@ -44,8 +44,10 @@ def seal_copy(
     return SealedCopy(vm_id=copy.vm.id, stamp=stamp, key_id=encrypted.key_id, data=encrypted.data)
 
 
-def copy_query(query_id: str, vm_id: str) -> Query:
-    return Query(id=query_id, kind=QueryKind.RECORD_COPY, vm_id=vm_id, domain_name="")
+def copy_query(query_id: str, vm_id: str, *, only_stored: bool = False) -> Query:
+    """With ``only_stored``, the answer is empty until the newest copy is on the node's disk."""
+    kind, payload = QueryKind.RECORD_COPY, b"stored" * only_stored
+    return Query(id=query_id, kind=kind, vm_id=vm_id, domain_name="", payload=payload)
 
 
 def open_copy(

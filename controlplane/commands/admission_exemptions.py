@@ -11,6 +11,7 @@ EXEMPTIONS: dict[str, tuple[str, ...]] = {
     "starts or stops a VM; what it gets at a start was tested when that was requested": (
         "act_on_vm",
         "act_on_cloud_vm",
+        "request_cloud_return",
         "skip_scheduled_vms",
         "shut_down_cluster",
         "start_cluster",

@@ -57,6 +57,7 @@ from shared.model import (
     Vm,
 )
 from shared.parts.adoption import AdoptionStage
+from shared.parts.encryption.disk_keys import DiskInClear
 from shared.parts.guest_requests import RequestKind
 from shared.parts.live.changes import ChangeKind
 from shared.records.cloud_init import SealedSeed
@@ -516,7 +517,8 @@ def _soft_shutdown_fault(vm: Vm, operation: Operation) -> Problem | None:
 def waits_for_people(vm: Vm) -> bool:
     """Return whether the VM's start waits for a person's action on its node."""
     fault = vm.status.fault
-    return fault is not None and fault.code in (DiskElsewhere.code, TpmStateMissing.code)
+    codes = (DiskElsewhere.code, TpmStateMissing.code, DiskInClear.code)
+    return fault is not None and fault.code in codes
 
 
 def _stopped_by_memory(vm: Vm) -> bool:

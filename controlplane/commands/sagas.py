@@ -29,6 +29,8 @@ from shared.errors import StateConflict
 from shared.journals.kinds import Journal
 from shared.model import Operation, OperationState, OperationStep, Problem, StepState
 
+# Begins the note of an operation that waits for a vault, an import source or a cloud.
+NO_ANSWER = "no answer yet"
 # Writes a step's changes and returns the operation, with its journal updated.
 Effect = Callable[[Transaction, Operation], Operation]
 

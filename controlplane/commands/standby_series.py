@@ -27,6 +27,14 @@ def retire(transaction: Transaction, series: Iterable[StandbySeries]) -> None:
             delete_series(transaction, each)
 
 
+def why_copies_stay(vm: Vm, series: Iterable[StandbySeries]) -> str:
+    """Return why only a person's purge may delete a VM's copies; empty if anything may."""
+    fault = vm.status.fault
+    if fault is None or fault.code != DiskMissing.code or not copies_elsewhere(series, vm):
+        return ""
+    return "a disk is missing, so its standby copies may be its only data"
+
+
 def delete_standby_of(transaction: Transaction, vm: Vm, by: Author) -> None:
     """Delete the standby that is for one VM alone."""
     for standby in [each for each in transaction.all_of(Standby) if each.vm == vm.id]:

@@ -5,14 +5,15 @@
 
 from __future__ import annotations
 
-from datetime import timedelta
+from datetime import datetime, timedelta
 
 from msgspec.structs import replace
 
+from controlplane.commands.object_names import Records
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
 from shared.derived.disk_merges import has_mergeable_files
-from shared.derived.vm_properties import disks_change
+from shared.derived.vm_properties import disks_change, may_run_elsewhere
 from shared.errors import DiskLocked, MemoryUnloadable, SwitchUnavailable
 from shared.messages.protocol import VmReport
 from shared.model import Attempt, AttemptState, Node, ObservedPower, Vm, VmStatus
@@ -25,6 +26,25 @@ DETAIL_CHARS_MAX = 300
 
 # The QEMU of a guest that crashed may still be there, if libvirtd was away in that moment.
 _HAS_ENDED = frozenset({ObservedPower.STOPPED, ObservedPower.SHUT_OFF})
+
+
+def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
+    """Return why a VM's guest may still run or start late; empty if it is proven stopped."""
+    if vm is None:
+        return ""
+    attempt, status = vm.status.attempt, vm.status
+    if status.unproven is not None or status.migration is not None or may_run_elsewhere(vm):
+        return "it may be running on another node"
+    if attempt is None:
+        return ""
+    if attempt.state is not AttemptState.ENDED:
+        return "its node has not confirmed that the guest has stopped"
+    node = records.find(Node, attempt.node)
+    if node is None or node.boot_id != attempt.boot_id or (attempt.alone and attempt.ran):
+        return ""
+    if node.unreachable_since is None and now - attempt.permitted_at >= LATE_START_MAX:
+        return ""
+    return "its node may still retry a failed start"
 
 
 def while_idle(transaction: Transaction, vm: Vm) -> Vm:

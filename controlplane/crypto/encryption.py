@@ -27,6 +27,7 @@ from controlplane.crypto.tokens import random_bytes
 from shared.errors import RecordUnreadable, Unavailable
 from shared.parts.tpm import EncryptedFirmware, EncryptedTpm, FirmwareState, tpm_digest
 from shared.records.cloud_init import SealedSeed, owner_of
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.pools import Pool
 from shared.text.text_files import read_text
 
@@ -114,6 +115,17 @@ def pool_key(encryptor: Encryptor | None, pool: Pool) -> str:
         return ""
     encrypted = Ciphertext(pool.key_id, pool.secret)
     return available(encryptor, "Ceph keys").decrypt(encrypted, pool.id).decode()
+
+
+def with_tenant_secret(encryptor: Encryptor | None, key: TenantKey, secret: str) -> TenantKey:
+    encrypted = available(encryptor, "tenant keys").encrypt(secret.encode(), key.id)
+    return replace(key, key_id=encrypted.key_id, secret=encrypted.data)
+
+
+def tenant_secret(encryptor: Encryptor | None, key: TenantKey) -> str:
+    """Return a key's passphrase, or the token for its key server."""
+    encrypted = Ciphertext(key.key_id, key.secret)
+    return available(encryptor, "tenant keys").decrypt(encrypted, key.id).decode()
 
 
 class KeyRing:

@@ -27,6 +27,7 @@ from shared.model import Node, Operation, Record, Vm
 from shared.records.backups import BackupSeries
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.network.routers import ProtectedHosts
 from shared.records.peering.peers import Departure, Peer
@@ -106,7 +107,6 @@ _LISTED: dict[str, OnFirstUse | None] = {
         sagas=("vm.standby_start",),
         ports=(StandbyStarts, StandbyPlans),
     ),
-    "imports": OnFirstUse(sagas=("import.copy", "vm.import", "import.back")),
     "costs": OnFirstUse(paths=("costs",), ports=(Pricing,)),
     "forecast": ALWAYS,
     "loss": OnFirstUse(paths=("capacity/loss",)),
@@ -132,6 +132,14 @@ _LISTED: dict[str, OnFirstUse | None] = {
         records=(CellToken, HubCopy, HubKey, Membership), paths=("federation",), ports=(OtherCells,)
     ),
     "clouds": OnFirstUse(paths=("vms/*/cloud-price",), ports=(CloudVms,)),
+    "imports": OnFirstUse(sagas=("import.copy", "vm.import", "import.back")),
+    "cloud_moves": OnFirstUse(
+        paths=(
+            *("vms/*/actions/migrate-to-cloud", "vms/*/actions/migrate-back"),
+            "backups/*/actions/restore-to-cloud",
+        ),
+        sagas=("backup.cloud_restore", "vm.cloud_migrate", "vm.cloud_return"),
+    ),
     "policies": OnFirstUse(paths=("violations",)),
     "undelete": OnFirstUse(
         records=(Deleted,),
@@ -174,6 +182,11 @@ _LISTED: dict[str, OnFirstUse | None] = {
         sagas=("node.watchdog_test",),
     ),
     "pool_loss": OnFirstUse(some_records={Node: _may_lack_a_pool}, sagas=("node.pool_fence",)),
+    "encryption": OnFirstUse(
+        records=(TenantKey,),
+        paths=("tenants/*/key", "vms/*/actions/encrypt"),
+        sagas=("vm.encrypt",),
+    ),
     "maintenance": OnFirstUse(
         some_records={Cluster: lambda cluster: cluster.shutdown is not None},
         paths=("cluster/actions/shutdown", "cluster/actions/start"),

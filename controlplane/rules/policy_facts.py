@@ -89,7 +89,8 @@ def _cloud_disks(instance: CloudInstance) -> _Items | None:
     disks: _Items = []
     if requested:
         disks = [{"name": name, "size_gib": size} for name, size in requested.disks_gib]
-        disks[0]["source"] = {"image": requested.image.name, "shared": requested.image.shared}
+        image = requested.image
+        disks[0]["source"] = {"image": image.name, "shared": image.shared} if image.name else {}
     elif instance.launch is None or not sizes:
         return None  # A provider does not list a disk that is part of the instance type.
     for disk in disks:

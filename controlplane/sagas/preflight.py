@@ -12,6 +12,7 @@ from msgspec.structs import replace
 from controlplane.commands.network.migration_paths import migration_path
 from controlplane.commands.upgrade import KnowsCluster, is_direct_copy
 from controlplane.scheduler.moves import copied_disks, runs_under
+from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.unpinned_vms import disks_with_files, unshared_disks
 from shared.derived.vm_properties import may_have_run
 from shared.errors import FieldError, NovacronError
@@ -47,8 +48,22 @@ async def blockers_of(
     copied = copied_disks(vm, source, destination)
     return (
         *_located(source.name, check.blockers),
+        *(unsafe_copy_blockers(source, check.qemu) if copied else ()),
         *await arrival_blockers(ask, query_id, vm, destination, copied, check),
     )
+
+
+def unsafe_copy_blockers(source: Node, guest_qemu: str = "") -> tuple[FieldError, ...]:
+    """Return why a running guest's disks must not be copied, by its QEMU or else its node's."""
+    qemu = guest_qemu or ("" if source.inventory is None else source.inventory.versions.qemu)
+    if not loses_writes(qemu):
+        return ()
+    why = (
+        f"its QEMU {qemu} can lose guest writes while a live migration copies disks: shut the VM "
+        "down and migrate it offline, or move its disks to a shared pool first. It migrates live "
+        f"once it has been started with QEMU {FIXED_RELEASES}"
+    )
+    return (FieldError(f"/nodes/{source.name}", "qemu_loses_writes", why),)
 
 
 async def check_path(

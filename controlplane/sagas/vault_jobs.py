@@ -9,9 +9,11 @@ A retryable error propagates, and the step is called again. Any other error beco
 from __future__ import annotations
 
 import asyncio
+from datetime import timedelta
 from typing import TypeVar
 
-from controlplane.sagas.context import StepContext, StepFailed, Waits
+from controlplane.commands.sagas import NO_ANSWER, note_delay
+from controlplane.sagas.context import Outcome, StepContext, StepFailed, Waits, Writes
 from shared.derived.problems import problem, problem_of
 from shared.errors import NovacronError
 from shared.messages.backup_orders import BackupJobState, BackupOrder
@@ -44,6 +46,28 @@ async def poll_again(why: str, *, is_urgent: bool = False) -> Waits:
     """
     await asyncio.sleep(URGENT_POLL_S if is_urgent else POLL_S)
     return Waits(why, has_paused=is_urgent)
+
+
+async def await_answer(
+    context: StepContext, error: NovacronError, limit: timedelta, advice: str = ""
+) -> Outcome | None:
+    """Return the outcome that waits for an unreachable server; None after ``limit``.
+
+    The first call stores the reason as a note on the operation. The limit runs from the operation's
+    last update or the start of the leader's term, whichever is later.
+    """
+    operation = context.operation
+    # Compare the advice too: an undo inherits the failed step's note, and must replace it.
+    if not any(note.startswith(NO_ANSWER) and note.endswith(advice) for note in operation.notes):
+        return Writes(note_delay("; ".join(filter(None, (f"{NO_ANSWER}: {error}", advice)))))
+    if context.parts.clock.now() - max(operation.updated_at, context.parts.since) > limit:
+        return None
+    return await poll_again(str(error))
+
+
+def is_waiting(context: StepContext) -> bool:
+    """Return whether the operation has a note about an unreachable server."""
+    return any(note.startswith(NO_ANSWER) for note in context.operation.notes)
 
 
 async def ask_vault(context: StepContext, vault: Vault, request: VaultRequest, kind: type[A]) -> A:

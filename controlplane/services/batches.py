@@ -22,9 +22,9 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import DryRun
 from controlplane.services.operation_starts import VmBackups
 from controlplane.services.placement import plans
-from controlplane.services.preconditions import carry_out, catch_up
+from controlplane.services.preconditions import carry_out
 from controlplane.services.refusals import Sender, is_refusal
-from controlplane.services.revisions import cluster_revision
+from controlplane.services.revisions import catch_up_with_leader, cluster_revision
 from controlplane.services.schemas.batches import (
     VMS_MAX,
     BatchAction,
@@ -302,7 +302,7 @@ async def _check_key(context: Context, key: RequestKey) -> None:
     Otherwise those of this batch would be changed that are at other positions. Raises Unavailable
     if this replica cannot know.
     """
-    await catch_up(context)
+    await catch_up_with_leader(context)
     for position in range(VMS_MAX):
         its_own = _key_of(key, position)
         stored = context.state.idempotency.get(its_own.id)

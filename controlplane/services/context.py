@@ -68,6 +68,8 @@ class Permission(enum.StrEnum):
     ME_WRITE = "me:write"
     # A tenant's overlay networks; networks:write is for all networks.
     TENANT_NETWORKS_WRITE = "tenant-networks:write"
+    # The key that encrypts a tenant's disks.
+    DISK_KEYS_WRITE = "disk-keys:write"
     # Each resource kind has two, such as flavors:read and flavors:write: see ``read_permission``
     # and ``write_permission``.
     _ignore_ = "kind access"

@@ -14,7 +14,6 @@ from controlplane.commands.preconditions import (
     check_same,
     is_retained,
 )
-from controlplane.commands.read_barrier import ReadBarrier
 from controlplane.commands.resources.image_catalog import CATALOG
 from controlplane.commands.resources.shares import SHARED
 from controlplane.commands.upgrade import HARDWARE_LEVEL, has_level
@@ -28,15 +27,14 @@ from controlplane.services.node.admission import admission_view
 from controlplane.services.node.nodes import node_view
 from controlplane.services.resources.image_catalog import catalog_view
 from controlplane.services.resources.named_resources import item_after, narrowed
+from controlplane.services.revisions import catch_up_with_leader
 from controlplane.services.schemas.views import operation_view
 from controlplane.services.scope import find_node
 from controlplane.services.vm import vms
 from shared.errors import (
     DeletedSince,
     NotFound,
-    OutcomeUnknown,
     StateConflict,
-    Unavailable,
     UpgradeBlocked,
     UpgradeUnfinished,
     ValidationFailed,
@@ -74,23 +72,13 @@ async def carry_out(
         except (NotFound, ValidationFailed, UpgradeBlocked, UpgradeUnfinished):
             if is_last or (write is not None and write.done):
                 raise
-        await catch_up(context)
+        await catch_up_with_leader(context)
     raise AssertionError("the last attempt returns or raises")
 
 
 def is_upgraded(context: Context) -> bool:
     """Return whether no replica of the previous release can answer a repeated request."""
     return has_level(context.state, HARDWARE_LEVEL)
-
-
-async def catch_up(context: Context) -> None:
-    """Wait until this replica has all committed changes. Raises Unavailable."""
-    try:
-        await context.execute(ReadBarrier())
-    except OutcomeUnknown as unknown:
-        raise Unavailable(
-            f"this replica cannot read the latest state at the moment: {unknown}"
-        ) from unknown
 
 
 async def _answer_again(context: Context, principal: Principal, key: RequestKey) -> Struct | None:

@@ -13,8 +13,10 @@ import re
 
 from msgspec import Struct
 
+from controlplane.commands.read_barrier import ReadBarrier
+from controlplane.services.context import Context
 from controlplane.state.cluster_state import ClusterState
-from shared.errors import FieldError, Unavailable, ValidationFailed
+from shared.errors import FieldError, OutcomeUnknown, Unavailable, ValidationFailed
 
 # Time that a client waits until this replica has what it has seen on another one.
 CATCH_UP_S = 2.0
@@ -93,3 +95,13 @@ def seq_after(state: ClusterState, since: str, parameter: str) -> int:
         )
         raise ValidationFailed((FieldError(f"/{parameter}", "expired", message),))
     return int(match["seq"])
+
+
+async def catch_up_with_leader(context: Context) -> None:
+    """Wait until this replica has all committed changes. Raises Unavailable."""
+    try:
+        await context.execute(ReadBarrier())
+    except OutcomeUnknown as unknown:
+        raise Unavailable(
+            f"this replica cannot read the latest state at the moment: {unknown}"
+        ) from unknown

@@ -40,7 +40,8 @@ IN_TENANT: dict[Role, frozenset[Permission]] = {
     Role.OPERATOR: _OPERATES | _resources(Role.OPERATOR, "in_tenant"),
     Role.TENANT_ADMIN: _OPERATES
     | _resources(Role.TENANT_ADMIN, "in_tenant")
-    | _can("read", "audit"),
+    | _can("read", "audit")
+    | {Permission.DISK_KEYS_WRITE},
 }
 IN_CLUSTER: dict[Role, frozenset[Permission]] = {
     Role.VIEWER: _VIEWS | _VIEWS_CELL | _resources(Role.VIEWER, "in_cluster"),

@@ -16,6 +16,7 @@ from contextlib import asynccontextmanager
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.found_keys import RecoverKey, is_news
 from controlplane.commands.node.admission import refusal_of
 from controlplane.commands.node.fencing import RecordLeft
 from controlplane.commands.node.nodes import JoinNode, SetNodeState
@@ -25,6 +26,7 @@ from controlplane.commands.transaction import Author
 from controlplane.crypto.encryption import Encryptor
 from controlplane.sessions.desired_sender import DesiredSender
 from controlplane.sessions.hello import checked_hello, reject
+from controlplane.sessions.keys import KeyAssignments
 from controlplane.sessions.peer_messages import AgentList
 from controlplane.sessions.record_copies import mark_outdated_copies
 from controlplane.sessions.report_writer import ReportWriter
@@ -63,6 +65,7 @@ from shared.model import Node, NodeState, Record, Term, Vm
 from shared.records.admission import Admission
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.images import Image
 from shared.records.network.security_groups import SecurityGroup
 from shared.records.peering.recovery import RecoveryMember
@@ -128,6 +131,7 @@ class AgentSessions:
         # Whether a VM's next reboot is to end its guest; the leader's loop for that replaces it.
         self.ends_at_reboot: Callable[[Vm], bool] = lambda vm: False
         self._report_writer = ReportWriter(applier, state, encryptor)
+        self.keys = KeyAssignments(state, encryptor, self._sessions)
         self._sender = DesiredSender(
             applier,
             state,
@@ -135,6 +139,7 @@ class AgentSessions:
             replicas,
             self.migration_report,
             lambda vm: self.ends_at_reboot(vm),  # noqa: PLW0108 (it is replaced later)
+            self.keys,
         )
         state.observe(self._record_changed)
 
@@ -224,6 +229,7 @@ class AgentSessions:
         session.queries[query.id] = answer
         try:
             async with asyncio.timeout(QUERY_TIMEOUT_S):
+                await self._sender.send_keys(session)  # an order may need one
                 await session.channel.send(replace(query, trace=trace(), span=self._span()))
                 return await answer
         except TimeoutError:
@@ -344,6 +350,9 @@ class AgentSessions:
 
     async def _record_hello(self, session: AgentSession, hello: Hello) -> None:
         """Record the agent's list of domains; only then may the node get new work."""
+        for key in self.keys.offered(hello.keys):
+            if is_news(key, self._state.find(TenantKey, key.id)):
+                await self._applier.submit(RecoverKey(key=key, by=Author("leader")))
         await self._report_writer.commit_vm_reports(session, hello.domains)
         session.greeted = True
         self._notify_trust_observers(session.node_id)
@@ -472,6 +481,7 @@ class AgentSessions:
             self.mark(stored.record)
 
     def _record_changed(self, before: Record | None, after: Record | None) -> None:
+        self.keys.record_changed(before, after)
         if isinstance(after or before, Pool | Node | Volume | Deleted):
             self._sender.pools.record_changed(before, after, self._sessions)
         if isinstance(after, Admission):

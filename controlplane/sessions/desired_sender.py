@@ -17,6 +17,7 @@ from controlplane.sessions.cloud_init import with_seed
 from controlplane.sessions.desired import desired_of, is_repeated, task_in
 from controlplane.sessions.firewalls import with_firewalls
 from controlplane.sessions.image_orders import image_orders
+from controlplane.sessions.keys import KeyAssignments
 from controlplane.sessions.migration_secrets import over_path, with_secrets
 from controlplane.sessions.pools import PoolAssignments
 from controlplane.sessions.record_copies import due_copies, mark_outdated_copies
@@ -30,6 +31,7 @@ from shared.messages.pools import DesiredPools
 from shared.messages.protocol import (
     TOGETHER_MAX,
     Desired,
+    DesiredKeys,
     DesiredTogether,
     InSync,
     Intent,
@@ -56,6 +58,7 @@ class DesiredSender:
         replicas: Callable[[], Mapping[str, str]],
         migration_report: Callable[[str, str], MigrationReport | None],
         ends_at_reboot: Callable[[Vm], bool],
+        keys: KeyAssignments,
     ) -> None:
         self._applier = applier
         self._state = state
@@ -64,11 +67,12 @@ class DesiredSender:
         self._migration_report = migration_report
         self._ends_at_reboot = ends_at_reboot
         self._waiting: deque[tuple[asyncio.Future[None], int]] = deque()
+        self._keys = keys
         self.pools = PoolAssignments(state, encryptor)
 
     async def run(self, session: AgentSession) -> None:
-        """Send the node's pools, all of its VMs, InSync, and then each change."""
-        await self._send_pools(session)
+        """Send the node's pools and keys, all of its VMs, InSync, and then each change."""
+        await self._send_storage(session)
         vm_ids = tuple(self._state.vm_ids_on(session.node_id))
         for start in range(0, len(vm_ids), TOGETHER_MAX):
             batch = vm_ids[start : start + TOGETHER_MAX]
@@ -80,7 +84,7 @@ class DesiredSender:
             await session.wake.wait()
             session.wake.clear()
             if not session.dirty:
-                await self._send_pools(session)
+                await self._send_storage(session)
             while session.dirty:
                 dirty = list(itertools.islice(session.dirty, TOGETHER_MAX))
                 for vm_id in dirty:
@@ -109,15 +113,23 @@ class DesiredSender:
     async def _send(self, session: AgentSession, vm_ids: Sequence[str]) -> None:
         due = tuple(d for d in (self._due(session, vm_id) for vm_id in vm_ids) if d is not None)
         copies = tuple(due_copies(self._state, self._encryptor, session, vm_ids))
-        # From the same records as the VMs, so that no VM arrives before its pool.
-        await self._send_pools(session)
+        # From the same records as the VMs, so that no VM arrives before its pool or key.
+        await self._send_storage(session)
         # First, so that a node has a VM's copy before it starts the guest.
         for sealed in split_by_size(copies):
             await session.channel.send(RecordCopies(term=self._applier.term, copies=sealed))
         for part in split_by_size(due):
             await session.channel.send(part[0] if len(part) == 1 else DesiredTogether(desired=part))
 
-    async def _send_pools(self, session: AgentSession) -> None:
+    async def send_keys(self, session: AgentSession) -> None:
+        if (due := self._keys.due(session)) is not None:
+            keys, forget = due
+            await session.channel.send(
+                DesiredKeys(term=self._applier.term, keys=keys, forget=forget)
+            )
+
+    async def _send_storage(self, session: AgentSession) -> None:
+        await self.send_keys(session)
         if (pools := self.pools.due(session)) is not None:
             await session.channel.send(DesiredPools(term=self._applier.term, pools=pools))
 
@@ -155,6 +167,8 @@ class DesiredSender:
             desired = replace(desired, share_memory=True)
         if desired is not None and self._state.standby_series_of(vm_id):
             desired = replace(desired, has_standby=True)
+        if desired is not None and self._keys.reads_headers(stored.record):
+            desired = replace(desired, reads_headers=True)
         if desired is not None and desired.may_merge and self._grants_pivots():
             desired = replace(desired, helper_merges=True)
         if desired is not None and desired.seeded:

@@ -57,6 +57,8 @@ class AgentSession:
         # The stamps of the node's record copies by VM id; None if its agent stores none.
         self.copies = hello.record_copies
         self.pools: list[Pool] | None = None
+        # The keys that the node has or was sent, each with what tells the forms of a key apart.
+        self.keys: dict[str, object] = dict.fromkeys(hello.keys)
         self.dirty: dict[str, None] = {}
         self.wake = asyncio.Event()
         self.queries: dict[str, asyncio.Future[bytes]] = {}

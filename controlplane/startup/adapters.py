@@ -9,7 +9,6 @@ from msgspec import Struct
 from controlplane.crypto.encryption import Encryptor
 from controlplane.features.alerts.port import Receivers
 from controlplane.features.alerts.receivers import ConfiguredReceivers
-from controlplane.features.clouds.settings import CloudSettings
 from controlplane.features.ledger.files import LedgerFolder, LedgerStorage
 from controlplane.features.ovn.databases import OvnDatabases
 from controlplane.features.ovn.host_lookup import HostLookup, SystemHostLookup
@@ -18,6 +17,7 @@ from controlplane.features.traces.settings import TraceExport
 from controlplane.ports.registry import Ports
 from controlplane.startup.config import ControlPlaneConfig
 from controlplane.startup.replica_files import index_file, ledger_directory, ovn_directory
+from shared.providers.settings import CloudSettings
 from shared.relay.credentials import TlsFiles
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
@@ -119,8 +119,8 @@ def _federation(own: Adapters, ports: Ports) -> None:
 
 
 def _clouds(own: Adapters, ports: Ports) -> None:
-    from controlplane.features.clouds.port import Providers
     from controlplane.features.clouds.providers.process import ProviderProcesses
+    from shared.providers.port import Providers
 
     ports[Providers] = ProviderProcesses(own.config.clouds)
 
@@ -130,6 +130,13 @@ def _exports(own: Adapters, ports: Ports) -> None:
     from controlplane.features.exports.tls_disks import TlsVaultDisks
 
     ports[VaultDisks] = TlsVaultDisks(own.cell, own.tls, own.agents_ca)
+
+
+def _encryption(own: Adapters, ports: Ports) -> None:
+    from controlplane.features.encryption.https import HttpsKeyServers
+    from controlplane.features.encryption.port import KeyServers
+
+    ports[KeyServers] = HttpsKeyServers(own.config.images)
 
 
 _BY_FEATURE = {
@@ -143,5 +150,6 @@ _BY_FEATURE = {
     "federation": _federation,
     "clouds": _clouds,
     "exports": _exports,
+    "encryption": _encryption,
     "peers": _cell_calls,
 }

@@ -9,7 +9,6 @@ from msgspec import Meta, Struct
 
 from controlplane.commands.vm.migrations import MigrationLimits
 from controlplane.features.alerts.settings import AlertSettings
-from controlplane.features.clouds.settings import CloudSettings
 from controlplane.features.ovn.settings import OvnSettings
 from controlplane.features.traces.settings import TraceSettings
 from controlplane.images.settings import ImageSettings
@@ -18,6 +17,7 @@ from controlplane.sessions.agent_sessions import AgentSessionSettings
 from controlplane.store.election import ElectionSettings
 from controlplane.store.port import ETCD_QUOTA_BYTES
 from controlplane.telemetry.prometheus_query import PrometheusSettings
+from shared.providers.settings import CloudSettings
 from shared.runtime.config import Address, LogLevel, Url
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 

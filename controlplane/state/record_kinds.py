@@ -10,6 +10,7 @@ from shared.records.backups import BackupSeries
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.event_sinks import EventSink
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
@@ -78,6 +79,7 @@ OTHERS: tuple[type[Record], ...] = (
     Replication,
     RecoveryMember,
     RecoverySource,
+    TenantKey,
 )
 
 # The records for which the leader sends history.

@@ -353,8 +353,8 @@ class Applier:
                     raise
                 sent_before = True
                 log.warning(
-                    "the outcome of a commit is unknown: sending it again",
-                    exc_info=error,
+                    "the outcome of a commit is unknown: sending it again (%s)",
+                    error,
                     extra={"trace": _traces(group)},
                 )
                 await asyncio.sleep(RETRY_DELAY_S)

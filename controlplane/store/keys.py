@@ -11,6 +11,7 @@ from shared.records.backups import BackupSeries
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import ApiKey, LoginLink, Preferences, Session, Share, SigningKey
@@ -65,6 +66,7 @@ _FOLDERS: dict[type[Record], str] = {
     CellToken: f"{IDENTITY}cell-tokens/",
     Membership: f"{IDENTITY}memberships/",
     HubCopy: f"{IDENTITY}hub-copies/",
+    TenantKey: f"{LIBRARY}tenant-keys/",
     Alert: f"{LIBRARY}alerts/",
     BackupSeries: f"{LIBRARY}backups/",
     StandbySeries: f"{LIBRARY}standby-series/",

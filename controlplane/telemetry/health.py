@@ -31,6 +31,7 @@ from shared.model import Node, NodeState
 from shared.parts.node_power import NodeLossSettings, WatchdogState
 from shared.parts.ovn import OvnState
 from shared.parts.pools import DEFAULT_LIMITS
+from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
 from shared.records.coordination import Replica
 from shared.records.imports import Import
@@ -126,10 +127,7 @@ class HealthFigures:
         rows["novacron_unusual_backup_mebibytes"] = dict(self._backups.unusual)
         rows["novacron_backups_not_copied"] = dict(self._backups.measure_copies(now))
         rows["novacron_vms_with_overdue_standby"] = dict(await self._standbys.measure(now))
-        rows["novacron_import_old_guest_runs"] = {
-            (stored.record.name,): int(stored.record.old_runs_since is not None)
-            for stored in self._state.all_of(Import)
-        }
+        rows["novacron_import_old_guest_runs"] = _old_guests(self._state)
         rows["novacron_import_old_guest_unwatched"] = {
             (stored.record.name,): int(stored.record.is_watch_failing)
             for stored in self._state.all_of(Import)
@@ -338,3 +336,15 @@ class _Pools:
                 report = self._shared[pool.name] = max(report, self._shared.get(pool.name, report))
                 key, free_gib, capacity_gib = ("", pool.name), -report[2], report[3]
             self.free[key], self.capacity[key] = free_gib * GIB, capacity_gib * GIB
+
+
+def _old_guests(state: ClusterState) -> Rows:
+    """Return whether old guests run: by an import's name, or by ``CLOUD/VM`` for an instance."""
+    imports = (stored.record for stored in state.all_of(Import))
+    rows: Rows = {(record.name,): int(record.old_runs_since is not None) for record in imports}
+    for stored in state.all_of(Cloud):
+        for vm in state.vms_at(stored.record.id):
+            if vm.cloud is not None and vm.cloud.held:
+                key = (f"{stored.record.name}/{vm.name}",)
+                rows[key] = max(rows.get(key, 0), int(vm.cloud.runs_against_hold))
+    return rows

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from functools import partial
 
-from controlplane.features.clouds.port import Providers
 from controlplane.features.clouds.simulated import SimulatedCloud
 from controlplane.features.ledger.times import LedgerTimes
+from shared.providers.port import Providers
 from standalone.demo.builder import LEDGER_TIMES, Builder
 from standalone.demo.clock import DemoClock
 from standalone.demo.topics import (
@@ -16,8 +16,10 @@ from standalone.demo.topics import (
     containers,
     costs,
     deleted,
+    encryption,
     exports,
     imports,
+    kubernetes,
     library,
     live_changes,
     networks,
@@ -34,7 +36,7 @@ from standalone.demo.topics import (
     watchdogs,
 )
 from standalone.demo.usage import Usage
-from standalone.simulated import ClusterSetup, SimulatedCluster
+from standalone.simulated import VAULT_ADDRESS, ClusterSetup, SimulatedCluster
 
 # The cell id is part of every object's id. The console recognizes the sample by it.
 CELL = "sample"
@@ -60,6 +62,8 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
         *vm_groups.STEPS,
         *storage.STEPS,
         *deleted.STEPS,
+        *encryption.STEPS,
+        *kubernetes.STEPS,
         *exports.STEPS,
         *backups.steps(present),
         *replication.STEPS,
@@ -70,6 +74,7 @@ def sample_setup(clock: DemoClock, api_port: int, password: str) -> ClusterSetup
     )
 
     async def populate(cluster: SimulatedCluster) -> None:
+        clouds.reach_from(cluster.vaults.reached(VAULT_ADDRESS), provider)
         await Builder(cluster, clock, usage).replay(steps, present)
 
     machines, adapters = nodes.machines(usage.measure, present), notifications.adapters()

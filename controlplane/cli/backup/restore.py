@@ -6,6 +6,7 @@ from typing import Any
 
 import click
 
+from controlplane.cli.cloud.moves import is_cloud_restore, place_options, restore_at_cloud
 from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.command_tree import example
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option, show_dry_runs
@@ -75,6 +76,7 @@ _FOR_NEW = {
 @example("Restore as a new VM", "BACKUP --name web-1-old")
 @example("Restore a copy that is disconnected", "BACKUP --name web-1-old --link down")
 @example("Overwrite the disks of an existing VM", "BACKUP --over web-1")
+@example("Restore at a cloud (preview)", "BACKUP --name web-1 --cloud amazon --flavor m.small")
 @click.command("restore")
 @click.argument("backup", metavar="BACKUP")
 @click.option("--name", metavar="NEW", help="Restore as a new VM with this name.")
@@ -150,6 +152,7 @@ _FOR_NEW = {
     is_flag=True,
     help="Restore damaged disks too; lost data is replaced with zeros.",
 )
+@place_options
 @yes_option
 @dry_run_option
 @output_option
@@ -167,8 +170,14 @@ def restore(
     **options: Any,
 ) -> None:
     """Restore a backup as a new VM, in place, or as a volume. --over needs a stopped VM, and keeps
-    its current disks as a snapshot until the restored guest is running.
+    its current disks as a snapshot until the restored guest has run for ten minutes.
+
+    --cloud (a preview) uploads the disks to AWS or OpenStack, and creates the VM there. It takes
+    only --name, --flavor, --nic and --allow-clear.
     """
+    if is_cloud_restore(options):
+        restore_at_cloud(invocation, backup)
+        return
     body, past_tense = _order(options)
     if (over := options["over"]) is not None:
         _check_owner(invocation, backup, over)

@@ -94,11 +94,10 @@ def limit_table(cloud: CloudView) -> Table:
 def resource_table(found: CloudResourceList) -> Table:
     rows = tuple(
         (
-            item.kind,
+            "image" if _is_image(item) else item.kind,
             item.id,
             item.name or NOTHING,
-            " ".join(filter(None, (item.type, f"{item.size_gib} GiB" if item.size_gib else "")))
-            or NOTHING,
+            _type_and_size(item) or NOTHING,
             item.state or NOTHING,
             money(item.price, found.currency),
             item.vm_name or NOTHING,
@@ -107,6 +106,15 @@ def resource_table(found: CloudResourceList) -> Table:
         for item in found.items
     )
     return Table(("KIND", "ID", "NAME", "TYPE", "STATE", "PER MONTH", "VM", "NOTE"), rows)
+
+
+def _is_image(item: CloudResourceView) -> bool:
+    return (item.kind, item.type) == ("snapshot", "image")
+
+
+def _type_and_size(item: CloudResourceView) -> str:
+    size = f"{item.size_gib} GiB" if item.size_gib else ""
+    return size if _is_image(item) else f"{item.type} {size}".strip()
 
 
 def _note(item: CloudResourceView) -> str:

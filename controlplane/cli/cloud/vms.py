@@ -5,12 +5,14 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 from contextlib import suppress
+from decimal import Decimal
 
-from controlplane.cli.cloud.views import NOT_INCLUDED, price_words
+from controlplane.cli.cloud.views import NOT_INCLUDED, money, price_words
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import path_of
-from controlplane.cli.core.errors import ApiProblem
+from controlplane.cli.core.errors import ApiProblem, CliError
 from controlplane.cli.core.invocation import Invocation
+from sdk.views.cloud import CloudResourceList
 from sdk.views.plan import CloudPriceView
 from sdk.views.vm import VmCloudView, VmView
 
@@ -45,7 +47,15 @@ def instance_fields(invocation: Invocation, vm: VmView) -> list[tuple[str, str]]
         for address in vm.status.addresses
     ]
     stale = f"{out.stamp(cloud.as_of)}: the provider has not answered since"
+    artifacts = [
+        f"{one.kind} {one.id}, {one.size_gib} GiB; per month: {money(one.price, price.currency)}"
+        for one in price.artifacts
+    ]
+    held = "its original was freed, so it cannot start: import it for its data, or delete it"
+    original = f"{cloud.original} (novacron vm migrate {vm.name} --back)"
     return [
+        *([("Held", held)] if cloud.held else []),
+        *([("Original", original)] if cloud.original and not cloud.held else []),
         ("Cloud", cloud.name),
         *([("As of", stale)] if cloud.as_of else []),
         ("Instance", cloud.instance or "not confirmed yet"),
@@ -56,9 +66,40 @@ def instance_fields(invocation: Invocation, vm: VmView) -> list[tuple[str, str]]
         *([("Stop", f"refused: it would lose {cloud.stop_loses}")] if cloud.stop_loses else []),
         ("Addresses", "\n".join(addresses) or out.NOTHING),
         ("Price", f"{price_words(price)}\n{NOT_INCLUDED}"),
+        *([("Also billed", "\n".join(artifacts))] if artifacts else []),
         ("Labels", out.labels(vm.labels)),
         ("Protected", "yes" if vm.protected else "no"),
     ]
+
+
+def original_fields(vm: VmView) -> list[tuple[str, str]]:
+    """Return why the original of a move to a cloud is held; nothing for other VMs."""
+    if (moved := vm.moved) is None:
+        return []
+    if moved.vm is None:
+        return [("Moving to", f"cloud {moved.cloud}; it cannot start meanwhile")]
+    back, remove = f"novacron vm migrate {vm.name} --back", f"novacron vm rm {vm.name}"
+    remedy = f"this original cannot start: free it ({back}), or delete it ({remove})"
+    return [("Moved to", f"cloud {moved.cloud}, as {moved.vm}\n{remedy}")]
+
+
+def remaining_cost(invocation: Invocation, cloud: str, instance_id: str) -> str:
+    """Return what an instance and its disks and addresses cost; "unknown" if that is not listed."""
+    try:
+        answer = invocation.client.get_once(path_of("clouds", cloud, "resources"))
+        found = answer.decode(CloudResourceList)
+    except CliError:
+        return "unknown"
+    instance = next((item for item in found.items if item.id == instance_id), None)
+    if instance is None:
+        return "unknown, since the provider does not list it"
+    prices = [item.price for item in found.items if item.instance == instance_id]
+    is_known = None not in prices and not found.unlisted.keys() & {"disk", "address"}
+    total = f"{sum(Decimal(price or 0) for price in prices):.2f}" if is_known else None
+    return (
+        f"{money(total, found.currency)} for its disks and addresses, plus "
+        f"{money(instance.price, found.currency)} if it runs or the provider bills stopped ones"
+    )
 
 
 def creation_command(vm: VmView, cloud: str) -> str:

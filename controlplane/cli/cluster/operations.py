@@ -185,7 +185,9 @@ def _operation_table(operations: Sequence[OperationView], now: datetime) -> Tabl
 def _phase(operation: OperationView) -> str:
     if has_ended(operation) or not operation.phase:
         return operation.phase or out.NOTHING
-    return describe_step(operation.kind, operation.phase)
+    words = describe_step(operation.kind, operation.phase)
+    is_encrypting = operation.kind == "vm.move_disk" and (operation.details or {}).get("key")
+    return f"{words}, to encrypt it" if is_encrypting and operation.phase == "copy" else words
 
 
 def describe_steps(steps: Sequence[OperationStep]) -> str:

@@ -30,12 +30,12 @@ from sdk.transport import ALL_CELLS
 # These commands never call the API, and take no --output.
 LOCAL = frozenset(
     {"up", "demo", "init", "completion", "version", "context rm", "context use", "cluster restore"}
-    | {"terraform install", "terraform provider"}
+    | {"terraform install", "terraform provider", "kubernetes manifests"}
 )
 # The output of these commands is a file, a log or a console, whatever the format.
 RAW_OUTPUT = frozenset(
-    {"api", "audit export", "backup get", "cluster backup", "cost export"}
-    | {"vm console", "vm logs", "vm screenshot"}
+    {"api", "audit export", "backup get", "cluster backup", "cost export", "graphql"}
+    | {"vm console", "vm logs", "vm screenshot", "kubernetes check", "kubernetes run"}
 )
 # These commands show all cells with --all-cells.
 GLOBAL_LISTS = frozenset({"vm ls", "node ls", "alert ls", "op ls", "events", "status"})

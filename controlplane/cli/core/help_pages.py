@@ -32,7 +32,7 @@ SECTIONS = {
         "Power": "start shutdown stop reboot reset pause resume",
         "Console and monitoring": "console screenshot logs guest top events",
         "Disks and devices": (
-            "snapshot grow-disk limit-disk move-disk remove-disk cdrom nic reset-tpm"
+            "snapshot grow-disk limit-disk move-disk remove-disk encrypt cdrom nic reset-tpm"
         ),
         "Placement": "migrate explain reclaim",
         "Working with virsh and other tools": "export manage release locate merge",

@@ -101,6 +101,11 @@ class Invocation:
         self.close()
         self._client, self.every_tenant = None, False
 
+    def work_for(self, tenant: str | None) -> None:
+        """Go on as with ``--tenant``; with None as without it."""
+        self.close()
+        self._client, self.tenant = None, tenant
+
     def work_in(self, cell: str) -> None:
         """Go on as with ``--cell``; without a name in the login's own cell."""
         self.close()

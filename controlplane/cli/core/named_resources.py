@@ -9,7 +9,7 @@ from typing import TypeVar
 import click
 from msgspec import Struct
 
-from controlplane.cli.core.client import path_of
+from controlplane.cli.core.client import Response, path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.invocation import (
     Invocation,
@@ -43,16 +43,22 @@ def add_resource_commands(
     delete_help: str,
     question_suffix: str = "",
     collection: str = "",
+    deletion_note: Callable[[View], str] | None = None,
 ) -> None:
     """Add the three commands to a group; ``word`` is the resource's name in sentences.
 
     With a ``question_suffix``, ``rm`` asks for confirmation, and the question ends with it.
-    ``collection`` is the API's, if the group is not named like it.
+    ``collection`` is the API's, if the group is not named like it. ``rm`` prints the
+    ``deletion_note`` of each deleted object.
     """
+
+    def note(answer: Response) -> str:
+        return "" if deletion_note is None else deletion_note(answer.decode(kind))
+
     collection = collection or _collection(group)
     group.add_command(_ls(collection, word, kind, tabulate))
     group.add_command(_show(collection, word, kind, describe))
-    group.add_command(_rm(collection, delete_help, question_suffix))
+    group.add_command(_rm(collection, delete_help, question_suffix, note))
 
 
 def add_list_commands(
@@ -130,7 +136,9 @@ def _show(
     return command
 
 
-def _rm(collection: str, delete_help: str, question_suffix: str) -> click.Command:
+def _rm(
+    collection: str, delete_help: str, question_suffix: str, note_of: Callable[[Response], str]
+) -> click.Command:
     @click.command("rm", help=delete_help)
     @click.argument("names", metavar=f"{collection[:-1].upper()}...", nargs=-1, required=True)
     @pass_invocation
@@ -152,8 +160,10 @@ def _rm(collection: str, delete_help: str, question_suffix: str) -> click.Comman
         confirm(invocation, f"Delete {', '.join(names)}{question_suffix}?", yes=not asks)
 
         def remove(name: str) -> None:
-            invocation.client.delete(path_of(collection, name))
+            answer = invocation.client.delete(path_of(collection, name))
             invocation.terminal.print(f"{name} deleted")
+            if note := note_of(answer):
+                invocation.terminal.tell(note)
 
         for_each(names, remove)
 

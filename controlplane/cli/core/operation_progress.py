@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from controlplane.cli.core.client import decode, path_of
 from controlplane.cli.core.errors import ApiProblem, Unreachable
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.output import printable
@@ -18,6 +19,8 @@ PLACING_S = 3.0
 _IMPORTS = frozenset({"import.copy", "vm.import", "import.back"})
 # Its warnings are shown at once, while the user can still cancel.
 _FROM_PEER = "vm.peer_migrate"
+# Its progress is that of its children, which each move one disk.
+_ENCRYPT = "vm.encrypt"
 
 
 class OperationProgress:
@@ -42,6 +45,11 @@ class OperationProgress:
         if operation.kind == _FROM_PEER:
             for note in filter(lambda note: note.startswith("warning"), operation.notes):
                 self._print_once(f"{self._name}: {note}")
+        if operation.kind == _ENCRYPT and (move := self._disk_move(operation)):
+            disk = (move.details or {}).get("disk")
+            self._show_wait(move)
+            self._line.show(f"{self._name}: encrypting disk {disk}", _step_progress(move))
+            return
         self._show_moves(operation)
         self._show_wait(operation)
         activity = describe_step(operation.kind, operation.phase) or operation.state
@@ -54,6 +62,15 @@ class OperationProgress:
 
     def close(self) -> None:
         self._line.close()
+
+    def _disk_move(self, operation: OperationView) -> OperationView | None:
+        """Return the child that encrypts a disk now."""
+        query = (("parent", operation.id), ("state", "running"))
+        try:
+            listed = self._client.collect(path_of("operations"), query).items
+        except (Unreachable, ApiProblem):
+            return None  # the next poll retries
+        return decode(listed[0], OperationView) if listed else None
 
     def _show_wait(self, operation: OperationView) -> None:
         is_placing = operation.phase in {"place", "permit", "pending"}

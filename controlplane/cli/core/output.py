@@ -171,6 +171,13 @@ def labels(values: dict[str, str]) -> str:
     return ",".join(f"{key}={values[key]}" for key in sorted(values)) or NOTHING
 
 
+def estimate(seconds: float) -> str:
+    """Return an estimate, no more exact than it is."""
+    if seconds < 120:
+        return f"{max(1, seconds):.0f} s"
+    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
+
+
 def printable(text: str) -> str:
     """Replace control characters: text from a guest or a peer must not move the cursor."""
     return "".join(c if c.isprintable() else "�" for c in text)

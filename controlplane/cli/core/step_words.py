@@ -4,7 +4,7 @@ from __future__ import annotations
 
 # The steps that report how far they are.
 MEASURED_STEPS = frozenset(
-    {"copy", "evacuate", "fetch", "follow", "move", "read", "receive", "rest", "transfer"}
+    {"copy", "evacuate", "fetch", "follow", "move", "read", "receive", "rest", "transfer", "upload"}
 )
 _UNDO = "undo-"
 # By step, or by the operation's kind and the step where that has a meaning of its own.
@@ -12,6 +12,7 @@ _WORDS = {
     "admit": "queued",
     "apply": "changing the running guest",
     "ask": "checking the source",
+    "backup": "backing up disks",
     "begin": "checking the node",
     "boot": "starting a test VM",
     "check": "running the checks",
@@ -24,13 +25,18 @@ _WORDS = {
     "cordon": "cordoning the node",
     "delete": "deleting the temporary clone",
     "disks": "updating disks",
+    "encrypt": "encrypting disks",
     "evacuate": "migrating VMs",
     "fetch": "restoring disks",
     "finalize": "cleaning up",
     "finish": "cleaning up",
     "follow": "copying the remaining data",
+    "free": "checking that the instance is off",
+    "hold": "waiting for the node to store the hold",
     "image": "preparing the test image",
     "judge": "recording the result",
+    "launch": "waiting for the instance to start",
+    "log": "reading the serial log",
     "look": "confirming that the node is unreachable",
     "mark": "marking the libvirt domain",
     "merge": "merging disk files",
@@ -62,11 +68,14 @@ _WORDS = {
     "stop": "powering off",
     "switch": "switching over",
     "transfer": "copying to the new node",
+    "upload": "uploading disks",
     "use": "activating the disks",
     "watch": "checking which node goes offline",
     "backup.browse dismiss": "stopping the helper",
     "backup.browse helper": "starting the helper",
     "backup.browse serve": "serving files",
+    "backup.cloud_restore create": "creating the VM",
+    "backup.cloud_restore image": "waiting for the provider's image",
     "backup.export open": "opening the backup",
     "backup.export transfer": "sending disks",
     "backup.verify look": "waiting for the test VM to boot",
@@ -95,6 +104,10 @@ _WORDS = {
     "vm.backup prepare": "preparing the vault",
     "vm.backup transfer": "backing up disks",
     "vm.clone copy": "copying disks",
+    "vm.cloud_migrate create": "creating the VM",
+    "vm.cloud_migrate image": "waiting for the provider's image",
+    "vm.cloud_migrate stop": "shutting down",
+    "vm.cloud_return stop": "shutting down the instance",
     "vm.export open": "opening disks",
     "vm.export transfer": "sending disks",
     "vm.import fetch": "copying disks to the node",

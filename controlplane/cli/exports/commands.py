@@ -8,6 +8,7 @@ import click
 
 from controlplane.cli.core.command_tree import example
 from controlplane.cli.core.invocation import Invocation, pass_invocation, yes_option
+from controlplane.cli.exports.clear_data import allow_clear_option
 
 _FILES = """
 
@@ -38,6 +39,7 @@ def export_command(noun: str, sample: str, summary: str) -> click.Command:
         multiple=True,
         help="Export this disk; repeatable.  [default: all]",
     )
+    @allow_clear_option
     @yes_option
     @pass_invocation
     def export(
@@ -46,6 +48,7 @@ def export_command(noun: str, sample: str, summary: str) -> click.Command:
         path: Path,
         file_format: str | None,
         disks: tuple[str, ...],
+        allow_clear: bool,
         yes: bool,
     ) -> None:
         if file_format is None and path.suffix.lower() != ".ova":
@@ -56,6 +59,8 @@ def export_command(noun: str, sample: str, summary: str) -> click.Command:
         from controlplane.cli.exports.layouts import Ova, Qcow2Directory
 
         layout = Qcow2Directory if file_format == "qcow2" else Ova
-        run_export(invocation, f"{noun}s", source, disks, layout, path, yes=yes)
+        run_export(
+            invocation, f"{noun}s", source, disks, layout, path, allow_clear=allow_clear, yes=yes
+        )
 
     return export

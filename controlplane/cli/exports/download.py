@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from pathlib import Path
 
 import msgspec
@@ -29,6 +30,7 @@ from controlplane.cli.core.wait import (
     check_ended_in,
     has_ended,
 )
+from controlplane.cli.exports.clear_data import ALLOWED, send_confirmed
 from controlplane.cli.exports.layouts import DiskWriter, Layout
 from sdk.views.export import ExportPlan
 from sdk.views.operation import OperationView, Progress
@@ -53,19 +55,22 @@ def run_export(
     kind: type[Layout],
     path: Path,
     *,
+    allow_clear: bool,
     yes: bool,
 ) -> None:
     """Export a member of the API's ``collection`` to ``path``. Raises CliError."""
     client, terminal = invocation.client, invocation.terminal
     action = path_of(collection, source, "actions", "export")
-    plan = _plan(invocation, action, disks)
+    body: dict[str, object] = {"disks": list(dict.fromkeys(disks))}
+    body |= ALLOWED if allow_clear else {}
+    plan = _plan(invocation, action, body, may_ask=not yes)
     try:
         with closing(kind(path, plan)) as layout:
             for lost in plan.left_behind:
                 terminal.tell(printable(f"not exported: {lost}"))
             if plan.tpm:
                 confirm(invocation, f"Export {plan.name} without its TPM's state?", yes=yes)
-            answer = client.post(action, {"disks": [disk.name for disk in plan.disks]})
+            answer = client.post(action, body | {"disks": [disk.name for disk in plan.disks]})
             started = Started(source, answer, answer.decode(OperationView))
             try:
                 _receive(invocation, started, plan, layout)
@@ -93,11 +98,14 @@ def run_export(
     }
 
 
-def _plan(invocation: Invocation, action: str, disks: Sequence[str]) -> ExportPlan:
+def _plan(
+    invocation: Invocation, action: str, body: dict[str, object], *, may_ask: bool
+) -> ExportPlan:
+    send = partial(invocation.client.post, action, query=DRY_RUN)
     try:
-        answer = invocation.client.post(action, {"disks": list(dict.fromkeys(disks))}, DRY_RUN)
+        answer = send_confirmed(invocation, send, body, may_ask=may_ask)
     except ApiProblem as error:
-        error.places = {fault.pointer: "--disk" for fault in error.problem.errors}
+        error.places = {fault.pointer: "--disk" for fault in error.problem.errors} | error.places
         raise
     plan = answer.decode(ExportPlan)
     try:

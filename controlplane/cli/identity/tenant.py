@@ -20,6 +20,7 @@ from controlplane.cli.core.output import Format, Table
 from controlplane.cli.identity.field_errors import naming_options
 from controlplane.cli.identity.quotas import describe_usage, limits_option, usage_table
 from controlplane.cli.identity.tenant_cells import notes_on_joining, notes_on_leaving
+from controlplane.cli.identity.tenant_key import key
 from sdk.views.account import ShareView, TenantMemberView, TenantView
 from shared.parts.placement_policies import POLICY_NAMES
 from shared.records.images import SHARED_IDENTITY
@@ -35,7 +36,7 @@ Limits = tuple[tuple[str, int | None], ...]
 
 @click.group()
 def tenant() -> None:
-    """Manage tenants, their quotas and shared resources."""
+    """Manage tenants, their quotas, disk keys and shared resources."""
 
 
 @example("Create a tenant with a quota", "web --set vms=20 --set memory=128GiB")
@@ -240,7 +241,7 @@ def share(
 
     By default, all tenants may use networks, pools, nodes and flavors, and the images and templates
     of the tenant 'default'. Other images and templates are private to their tenant, and VLAN trunks
-    are for 'default' alone.
+    are for 'default' alone. A template with environment values is created as if with --with-none.
     """
     if bool(tenants) + with_none + reset > 1:
         raise click.UsageError("--with, --with-none and --reset are mutually exclusive")
@@ -300,18 +301,27 @@ def _fields(seen: TenantView) -> list[tuple[str, str]]:
         ("Placement policy", seen.placement_policy or "the cluster's"),
         ("Budget", "none" if seen.budget is None else f"{seen.budget} per month"),
         ("Shares memory", "yes, on nodes with KSM" if seen.share_memory else "no"),
+        ("Encrypts disks", f"yes (novacron tenant key show {seen.name})" if seen.has_key else "no"),
         *([("Also in cells", ", ".join(seen.cells))] if seen.cells else []),
         *([("Origin", "shared with the hub")] if seen.from_hub else []),
         ("Created", out.stamp(seen.created_at)),
     ]
 
 
+def _key_note(deleted: TenantView) -> str:
+    cancel = f"to cancel that: novacron tenant key restore {deleted.id}"
+    note = f"the key of {deleted.name} will be destroyed within 7 days; {cancel}"
+    return note if deleted.has_key else ""
+
+
+tenant.add_command(key)
 add_resource_commands(
     tenant,
     "tenant",
     TenantView,
     _table,
     _fields,
-    delete_help="Delete tenants that own nothing, and are in no other cell. Their roles end.",
-    question_suffix="",
+    delete_help="Delete tenants that own nothing, and are in no other cell. Their roles end, and "
+    "their disk keys are destroyed in 7 days.",
+    deletion_note=_key_note,
 )

@@ -15,10 +15,9 @@ from controlplane.cli.core.invocation import (
     watch_options,
 )
 from controlplane.cli.core.listing import show_command, watch_list
-from controlplane.cli.core.output import Table, printable
+from controlplane.cli.core.output import Table, estimate, printable
 from controlplane.cli.imports.copy import copy
 from controlplane.cli.imports.handover import back, confirm_old_off, start
-from controlplane.cli.imports.plans import duration
 from controlplane.cli.imports.removal import remove
 from controlplane.cli.imports.source import import_source
 from sdk.views.imports import ImportView
@@ -28,7 +27,8 @@ _BOTH_RUN = "the source VM is also running"
 
 @click.group("import")
 def import_() -> None:
-    """Import VMs from Proxmox VE, libvirt or disk files. An import can be rolled back.
+    """Import VMs from Proxmox VE, libvirt, vSphere, a cloud or disk files. An import can be rolled
+    back. Imports from a cloud are a preview.
 
     Run `import source create` and `import source vms`, then `import copy` and `import start`. A
     source needs a backup target to store its copies.
@@ -69,7 +69,7 @@ def _progress(seen: ImportView) -> str:
     if progress is not None and progress.percent is not None:
         words.append(f"{progress.percent:.0f}%")
     if progress is not None and progress.eta_s is not None:
-        words.append(f"about {duration(progress.eta_s)} left")
+        words.append(f"about {estimate(progress.eta_s)} left")
     return ", ".join(words) or out.NOTHING
 
 
@@ -78,7 +78,7 @@ def _newest_copy(seen: ImportView, now: datetime) -> str:
         return out.NOTHING
     made = seen.copy
     moments = "not consistent" if made.many_moments else "consistent"
-    sent = f"{out.size(made.read_bytes)} in {duration(made.took_s or 0)}"
+    sent = f"{out.size(made.read_bytes)} in {estimate(made.took_s or 0)}"
     return f"{made.id}, {moments}, {out.age(made.at, now)} ago, {sent}"
 
 

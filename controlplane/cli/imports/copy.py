@@ -21,7 +21,7 @@ from controlplane.cli.core.invocation import (
     wait_options,
 )
 from controlplane.cli.core.listing import DEFAULT_TENANT
-from controlplane.cli.core.output import Format, Output, printable
+from controlplane.cli.core.output import Format, Output, estimate, printable
 from controlplane.cli.core.wait import Waiting, run_operations
 from controlplane.cli.imports.options import (
     AddedNicOption,
@@ -30,7 +30,7 @@ from controlplane.cli.imports.options import (
     remembered,
     tenant_option,
 )
-from controlplane.cli.imports.plans import duration, print_plans
+from controlplane.cli.imports.plans import print_plans
 from controlplane.cli.imports.refusals import Refused, post_order
 from controlplane.cli.imports.source import fetch_vms
 from controlplane.cli.network.firewall import group_option
@@ -47,6 +47,7 @@ _OF_ONE_VM = (HTTPStatus.NOT_FOUND, HTTPStatus.UNPROCESSABLE_ENTITY)
 
 
 @example("Copy a VM, and map its bridge to a network", "old web --network vmbr0=prod")
+@example("Copy an instance from a cloud (preview)", "rented shop --network subnet-1=lan")
 @click.command("copy")
 @click.argument("source", metavar="SOURCE")
 @click.argument("vms", metavar="[VM]...", nargs=-1)
@@ -108,7 +109,8 @@ def copy(
 
     VM is a name, path or key from `novacron import source vms`. If any named VM is refused, none is
     copied. With --all, refused VMs are skipped. From vSphere, disks are copied only if the VM is
-    off; otherwise the import is only recorded.
+    off; otherwise the import is only recorded. From a cloud, every copy reads all data of a new
+    snapshot, which the provider may bill.
     """
     vms = tuple(dict.fromkeys(vms))
     if every == bool(vms):
@@ -229,7 +231,7 @@ class _Copies:
         elif not (operation.details or {}).get("backup"):
             self._output.line(f"{label} is recorded; cut over: novacron import start {seen.name}")
         elif seen.copy is not None:
-            sent = f"{out.size(seen.copy.read_bytes)} in {duration(seen.copy.took_s or 0)}"
+            sent = f"{out.size(seen.copy.read_bytes)} in {estimate(seen.copy.took_s or 0)}"
             self._output.line(f"{label} copied: {seen.copy.id}, {sent}")
             self._copied.append((self._plans[label], seen))
 

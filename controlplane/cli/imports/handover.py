@@ -82,7 +82,8 @@ def start(
     the remaining changes, and starts the VM here.
 
     The source VM is never forced off. If the cutover fails or is cancelled before the imported VM
-    is allowed to run, the source VM is restarted.
+    is allowed to run, the source VM is restarted. A cloud has no lock, all its data is copied
+    again, and its provider may force the shutdown.
     """
     body = given(at_once=at_once, confirm_off=confirm_off, shutdown_timeout_s=shutdown_timeout)
     body |= given(labels=dict(labels) or None, no_rollback=no_rollback or None)

@@ -8,7 +8,7 @@ import msgspec
 
 from controlplane.cli.core import output as out
 from controlplane.cli.core.client import Response
-from controlplane.cli.core.output import Format, Output, Table, printable
+from controlplane.cli.core.output import Format, Output, Table, estimate, printable
 from controlplane.cli.imports.refusals import describe_fault
 from sdk.views.imports import ImportPlanView
 
@@ -31,13 +31,6 @@ def print_plans(output: Output, answers: Sequence[Response], *, single: bool) ->
         if number:
             output.line("")
         _print_plan(output, plan)
-
-
-def duration(seconds: float) -> str:
-    """Return an estimate, no more exact than it is."""
-    if seconds < 120:
-        return f"{max(1, seconds):.0f} s"
-    return f"{seconds / 60:.0f} min" if seconds < 7200 else f"{seconds / 3600:.1f} h"
 
 
 def _print_plan(output: Output, plan: ImportPlanView) -> None:
@@ -74,10 +67,10 @@ def _space_needed(plan: ImportPlanView) -> list[str]:
 
 
 def _times(plan: ImportPlanView) -> list[str]:
-    down = f"about {duration(plan.down_s)}, with --at-once {duration(plan.down_at_once_s)}"
+    down = f"about {estimate(plan.down_s)}, with --at-once {estimate(plan.down_at_once_s)}"
     if plan.action != COPY:
         return [f"the guest is down for {down}"]
-    copy = f"the copy takes about {duration(plan.copy_s)}, with no downtime"
+    copy = f"the copy takes about {estimate(plan.copy_s)}, with no downtime"
     is_skipped = bool(plan.path) and plan.power != "off"
     return [*[copy] * (not is_skipped), f"at import start, the guest is down for {down}"]
 

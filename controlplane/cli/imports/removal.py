@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import click
 
+from controlplane.cli.cloud.vms import remaining_cost
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.errors import ApiProblem, CliError, Exit
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation, yes_option
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.imports.options import SOURCE_TIMEOUT_S
-from controlplane.cli.imports.source import SOURCES
+from controlplane.cli.imports.source import CLOUD, SOURCES
 from sdk.views.imports import ImportPlanView, ImportSourceView, ImportView
 
 # The phases in which a start has locked the old VM, or may have.
@@ -38,7 +39,7 @@ def remove(
     """End an import, which rules out a rollback. Neither VM is deleted.
 
     After a cutover, the source VM must be off, and stays locked. Copies taken while the source VM
-    was off are kept as backups.
+    was off are kept as backups. An instance at a cloud keeps costing money until you delete it.
     """
     client, output = invocation.client, invocation.output(form)
     answer = client.get(path_of("imports", name))
@@ -59,16 +60,20 @@ def remove(
         output.line(seen.name)
     else:
         output.line(f"the import of {seen.name} {'would end' if dry_run else 'has ended'}")
-        for line in _what_stays(seen, source):
+        for line in _what_stays(invocation, seen, source):
             output.line(printable(f"  {line}"))
 
 
-def _what_stays(seen: ImportView, source: ImportSourceView) -> list[str]:
+def _what_stays(invocation: Invocation, seen: ImportView, source: ImportSourceView) -> list[str]:
     old = f"the source VM {seen.old_name} remains at {source.name}"
+    is_cloud = source.url.startswith(CLOUD)
     if seen.phase in _LOCKED:
-        lock = "" if source.kind in ("files", "vsphere") else ", locked"
+        lock = "" if is_cloud or source.kind in ("files", "vsphere") else ", locked"
         old += f"{lock}: keep it off, and delete it there when you no longer need it"
     lines = [old]
+    if is_cloud:
+        cost = remaining_cost(invocation, source.url.removeprefix(CLOUD), seen.key)
+        lines.append(f"the instance {seen.key} is not deleted; its monthly cost is {cost}")
     if seen.vm is not None:
         lines.append("the imported VM remains, and can no longer be rolled back")
     if seen.copy is not None:

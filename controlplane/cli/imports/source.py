@@ -50,6 +50,7 @@ _OPTION_OF_POINTER = {
     "/pool": "--pool",
     "/password": "--password-file",
 }
+CLOUD = "cloud://"
 _VSPHERE = "vsphere://"
 _CERTIFICATE_DIGEST = re.compile(r"[0-9A-Fa-f]{64}")
 
@@ -75,11 +76,12 @@ _fingerprint_option = click.option(
 # Its name is that of the collection in the API.
 @click.group("import-source")
 def import_source() -> None:
-    """Manage import sources, the hosts that VMs come from."""
+    """Manage import sources, the hosts and clouds that VMs come from."""
 
 
 @example("Connect a Proxmox VE host", "old proxmox://root@pve1 --target main")
 @example("Connect a vCenter", "vc vsphere://importer@vsphere.local@vc1 --password-file pw")
+@example("Import from a connected cloud (preview)", "rented cloud://amazon --target main")
 @import_source.command("create")
 @click.argument("name", metavar="NAME")
 @click.argument("url", metavar="URL")
@@ -110,11 +112,15 @@ def create_source(
     For proxmox://USER@HOST, libvirt://USER@HOST and files://USER@HOST/DIRECTORY, the target's vault
     connects over SSH: the host needs python3, qemu-nbd, and the printed line in its
     authorized_keys. vsphere://USER@HOST is a vCenter or an ESXi host, and needs a password.
+    cloud://CLOUD (a preview) is one of `novacron cloud ls`, and needs no host key or password.
     """
     output, place = invocation.output(form), given(url=url, target=target)
     with hinting_options(_OPTION_OF_POINTER):
-        host_key = _confirmed_key(invocation, place, fingerprint, yes=yes)
-        body = {"name": name, "host_key": host_key, **place, **remembered(networks, pool)}
+        body = {"name": name, **place, **remembered(networks, pool)}
+        if url.startswith(CLOUD):
+            _refuse_login({"--host-key": fingerprint, "--password-file": password_file})
+        else:
+            body["host_key"] = _confirmed_key(invocation, place, fingerprint, yes=yes)
         if password_file is not None or url.startswith(_VSPHERE):
             body["password"] = read_password(invocation.terminal, password_file)
         answer = invocation.client.post(path_of(SOURCES), body, (), SOURCE_TIMEOUT_S)
@@ -167,6 +173,9 @@ def change_source(
     with hinting_options(_OPTION_OF_POINTER):
         if confirm_key or fingerprint:
             before = invocation.client.get_as(ImportSourceView, path)
+            if before.url.startswith(CLOUD):
+                keys = {"--confirm-host-key": confirm_key, "--host-key": fingerprint}
+                _refuse_login(keys | {"--password-file": password_file})
             invocation.terminal.tell(
                 f"the stored host key of {before.name} is {before.fingerprint}"
             )
@@ -235,6 +244,13 @@ def fetch_vms(invocation: Invocation, source: str, folder: str | None = None) ->
     return invocation.client.get(path_of(SOURCES, source, "vms"), query, SOURCE_TIMEOUT_S)
 
 
+def _refuse_login(options: dict[str, object]) -> None:
+    if flags := ", ".join(flag for flag, value in options.items() if value):
+        raise click.UsageError(
+            f"{flags}: not valid for a cloud, which has its own credentials (novacron cloud set)"
+        )
+
+
 def _confirmed_key(
     invocation: Invocation, place: dict[str, str], fingerprint: str | None, *, yes: bool
 ) -> str:
@@ -286,12 +302,14 @@ def _table(sources: Sequence[ImportSourceView], _: datetime) -> Table:
 
 
 def _fields(seen: ImportSourceView) -> list[tuple[str, str]]:
+    identity = ("Host key" if seen.authorized_line else "Certificate", seen.fingerprint)
+    cloud = ("Login", f"the credentials of cloud {seen.url.removeprefix(CLOUD)}")
     return [
         ("Name", seen.name),
         ("Id", seen.id),
         ("URL", seen.url),
         ("Target", seen.target_name),
-        ("Host key" if seen.authorized_line else "Certificate", seen.fingerprint),
+        cloud if seen.url.startswith(CLOUD) else identity,
         *[("For authorized_keys", seen.authorized_line)] * bool(seen.authorized_line),
         ("Networks", out.labels(seen.networks)),
         ("Pool", seen.pool),

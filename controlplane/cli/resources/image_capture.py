@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import partial
 from typing import Any
 
 import click
@@ -12,10 +13,11 @@ from controlplane.cli.core.dry_run import DRY_RUN, dry_run_option
 from controlplane.cli.core.invocation import Invocation, combined, wait_options
 from controlplane.cli.core.output import Format, printable
 from controlplane.cli.core.wait import Waiting, run_operations
+from controlplane.cli.exports.clear_data import allow_clear_option, send_confirmed
 from sdk.views.operation import OperationView
 from sdk.views.resource import CapturePlan
 
-_FLAGS = ("clean", "replace", "share_identity")
+_FLAGS = ("clean", "replace", "share_identity", "allow_clear")
 # The names under which a command receives ``capture_options``.
 CAPTURE_OPTIONS = (*_FLAGS, "dry_run", "no_wait", "timeout")
 
@@ -34,6 +36,7 @@ capture_options = combined(
         is_flag=True,
         help="Confirm that other tenants may get the VM's identity and secrets, without --clean.",
     ),
+    allow_clear_option,
     dry_run_option,
     wait_options,
 )
@@ -49,11 +52,11 @@ def capture(
     """Create an image or a template, as ``kind`` says; ``order`` has its name and own fields."""
     name, output = str(order["name"]), invocation.output(options["form"])
     path = path_of("vms", vm, "actions", f"create-{kind}")
-    body = {flag: True for flag in _FLAGS if options[flag]} | {
-        field: value for field, value in order.items() if value is not None
-    }
+    body: dict[str, object] = {flag: True for flag in _FLAGS if options[flag]}
+    body |= {field: value for field, value in order.items() if value is not None}
     if options["dry_run"]:
-        answer = invocation.client.post(path, body, DRY_RUN)
+        send = partial(invocation.client.post, path, query=DRY_RUN)
+        answer = send_confirmed(invocation, send, body, may_ask=False)
         plan = answer.decode(CapturePlan)
         if output.form is Format.JSON:
             output.json(answer.body)
@@ -66,7 +69,7 @@ def capture(
         return
 
     def submit(_: str) -> Response:
-        return invocation.client.post(path, body)
+        return send_confirmed(invocation, partial(invocation.client.post, path), body)
 
     def done(_: str, operation: OperationView) -> None:
         usage = f"novacron vm create NAME --{kind} {name}"

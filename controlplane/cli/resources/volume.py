@@ -151,10 +151,17 @@ add_protection(volume, "volumes", "VOLUME")
 
 def _table(volumes: Sequence[VolumeView], _: datetime) -> Table:
     rows = tuple(
-        (each.name, f"{each.size_gib} GiB", each.pool, _holder(each), _yes(each.protected))
+        (
+            each.name,
+            f"{each.size_gib} GiB",
+            each.pool,
+            _holder(each),
+            _yes(each.protected),
+            _yes(each.encrypted),
+        )
         for each in volumes
     )
-    return Table(("NAME", "SIZE", "POOL", "VM", "PROTECTED"), rows)
+    return Table(("NAME", "SIZE", "POOL", "VM", "PROTECTED", "ENCRYPTED"), rows)
 
 
 def _fields(seen: VolumeView) -> list[tuple[str, str]]:
@@ -166,6 +173,7 @@ def _fields(seen: VolumeView) -> list[tuple[str, str]]:
         ("Node", seen.node or out.NOTHING),
         *([("Salvaged", _origin(seen.salvage))] if seen.salvage else []),
         ("Protected", _yes(seen.protected)),
+        ("Encrypted", _yes(seen.encrypted)),
         ("Created", out.stamp(seen.created_at)),
     ]
 

@@ -7,6 +7,7 @@ from contextlib import suppress
 
 import click
 
+from controlplane.cli.cloud.moves import is_cloud_migration, migrate_with_cloud, migration_options
 from controlplane.cli.cloud.vms import deletion_words, instances_of
 from controlplane.cli.core.changes import naming_fields
 from controlplane.cli.core.client import Response, path_of
@@ -163,6 +164,8 @@ def _shutdown_result(operation: OperationView) -> str:
 @example("Throttle a busy guest until it can migrate", "db-1 --auto-converge")
 @example("Move a stopped VM over a slow link", "db-1 --mib-per-s 10 --compress")
 @example("Show where the scheduler would move it", "web-1 --dry-run")
+@example("Move a VM to a cloud (preview)", "web-1 --cloud amazon --flavor m.small --nic lan")
+@example("Return to its original, without the newer data", "web-1 --back")
 @click.command()
 @vms_argument
 @selection_options
@@ -174,12 +177,14 @@ def _shutdown_result(operation: OperationView) -> str:
 )
 @busy_options
 @copy_options
+@migration_options
 @dry_run_option
 @output_option
 @wait_options
 @pass_invocation
 def migrate(
     invocation: Invocation,
+    /,
     vms: tuple[str, ...],
     labels: Labels,
     yes: bool,
@@ -193,10 +198,17 @@ def migrate(
     form: str | None,
     no_wait: bool,
     timeout: float | None,
+    **cloud_options: object,
 ) -> None:
     """Migrate VMs to another node, live if they are running. --mib-per-s and --compress are for
     the disks of stopped VMs.
+
+    --cloud (a preview) shuts one VM down, and copies it to AWS or OpenStack. Its original stays,
+    stopped and held, until --back or `vm rm`. Both show their plan, and ask unless --yes is given.
     """
+    if is_cloud_migration(distinct(vms), cloud_options):
+        migrate_with_cloud(invocation, vms[0])
+        return
     selection = Selection(distinct(vms), labels, yes, dry_run)
     if labels and with_group:
         raise click.UsageError("--with-group needs the names of VMs, not --label")

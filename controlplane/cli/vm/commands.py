@@ -8,7 +8,7 @@ from datetime import datetime
 
 import click
 
-from controlplane.cli.cloud.vms import instance_fields
+from controlplane.cli.cloud.vms import instance_fields, original_fields
 from controlplane.cli.cluster.events import events_command
 from controlplane.cli.cluster.top import top_command
 from controlplane.cli.core import output as out
@@ -42,7 +42,7 @@ from controlplane.cli.vm.console import console, screenshot
 from controlplane.cli.vm.containers import container_fields
 from controlplane.cli.vm.create import create
 from controlplane.cli.vm.deleted import deleted_option, list_deleted
-from controlplane.cli.vm.disk_moves import move_disk
+from controlplane.cli.vm.disk_moves import encrypt, move_disk
 from controlplane.cli.vm.disks import cdrom, grow_disk, limit_disk, remove_disk, snapshot
 from controlplane.cli.vm.explain import explain
 from controlplane.cli.vm.fields import spec_fields
@@ -179,6 +179,7 @@ vm.add_command(grow_disk)
 vm.add_command(limit_disk)
 vm.add_command(remove_disk)
 vm.add_command(move_disk)
+vm.add_command(encrypt)
 vm.add_command(manage_vms)
 vm.add_command(merge_files)
 vm.add_command(release_vms)
@@ -227,12 +228,14 @@ def _vm_fields(invocation: Invocation, seen: VmView) -> list[tuple[str, str]]:
         *head,
         ("State", f"{state_of(seen)}, desired: {seen.spec.power}"),
         *peer_fields(seen),
+        *original_fields(seen),
         ("Node", node_of(seen) or out.NOTHING),
         *([("Node loss", status.node_loss)] if status.node_loss else []),
         *container_fields(invocation, seen),
         *relation_fields(invocation, seen.id),
         *merge_fields(invocation, seen),
         ("Domain", seen.domain_name),
+        ("UUID", seen.uuid or ""),
         ("Adopted", _adoption(seen)),
         ("Addresses", "\n".join(status.addresses) or out.NOTHING),
         *firewall_fields(invocation, seen),

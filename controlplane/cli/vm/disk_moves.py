@@ -1,4 +1,4 @@
-"""Implements `novacron vm move-disk`, for one disk or for all in a pool."""
+"""Implements `novacron vm move-disk`, for one disk or for all in a pool, and `vm encrypt`."""
 
 from __future__ import annotations
 
@@ -33,6 +33,10 @@ from sdk.views.vm import VmView
 
 _REMEDY = "resolve these problems, or choose another pool"
 
+_bandwidth_option = click.option(
+    "--mib-per-s", type=click.IntRange(min=1), metavar="N", help="Bandwidth limit in MiB/s."
+)
+
 
 @example("Move one disk", "web-1 root --pool fast")
 @example("Empty a pool, with a bandwidth limit", "--from-pool old --pool fast --mib-per-s 50")
@@ -45,9 +49,7 @@ _REMEDY = "resolve these problems, or choose another pool"
     metavar="POOL",
     help="Instead of VM and DISK: move the disks of all VMs out of this pool, one at a time.",
 )
-@click.option(
-    "--mib-per-s", type=click.IntRange(min=1), metavar="N", help="Bandwidth limit in MiB/s."
-)
+@_bandwidth_option
 @all_tenants_option
 @dry_run_option
 @output_option
@@ -94,6 +96,38 @@ def move_disk(
         )
     else:
         _move_sequentially(invocation, form, tuple(disks), submit, pool, timeout)
+
+
+@example("See how much would be copied", "db-1 --dry-run")
+@click.command()
+@click.argument("vm", metavar="VM")
+@_bandwidth_option
+@dry_run_option
+@output_option
+@wait_options
+@pass_invocation
+def encrypt(
+    invocation: Invocation,
+    vm: str,
+    mib_per_s: int | None,
+    dry_run: bool,
+    form: str | None,
+    no_wait: bool,
+    timeout: float | None,
+) -> None:
+    """Encrypt a VM's existing disks with its tenant's key.
+
+    Each disk is copied within its pool. The VM may be running, but must have no snapshots.
+    """
+
+    def submit(name: str) -> Response:
+        path, body = path_of("vms", name, "actions", "encrypt"), {"mib_per_s": mib_per_s or 0}
+        return invocation.client.post(path, body, query=DRY_RUN if dry_run else ())
+
+    if dry_run:
+        show_dry_runs(invocation, form, (vm,), submit, "resolve these problems")
+    else:
+        change(invocation, (vm,), form, submit, "is encrypted", no_wait, timeout)
 
 
 def _disks_in(invocation: Invocation, pool: str) -> dict[str, tuple[str, str]]:

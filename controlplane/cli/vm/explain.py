@@ -9,15 +9,16 @@ from controlplane.cli.cloud.vms import creation_command
 from controlplane.cli.core.capacity_moves import describe_capacity_moves
 from controlplane.cli.core.client import path_of
 from controlplane.cli.core.invocation import Invocation, output_option, pass_invocation
-from controlplane.cli.core.output import NOTHING, Format, Output, Table
+from controlplane.cli.core.output import NOTHING, Format, Output, Table, printable
 from controlplane.cli.vm.standby_copies import copies_of, explain_copies
 from controlplane.cli.vm.state import describe_failed, node_of, start_order_wait
 from sdk.views.plan import CandidateView, PlacementView
 from sdk.views.vm import VmView
-from shared.derived.vm_properties import HELD_BACK, ON_ITS_NODE
+from shared.derived.vm_properties import HELD_BACK, HELD_UP, ON_ITS_NODE
 from shared.errors import MemoryUnloadable, TpmStateMissing
+from shared.parts.encryption.disk_keys import DiskInClear, KeyMissing
 
-_BLOCKS_STARTS = (TpmStateMissing.code, MemoryUnloadable.code)
+_BLOCKS_STARTS = (TpmStateMissing.code, MemoryUnloadable.code, KeyMissing.code, DiskInClear.code)
 
 # The code of the reason against all nodes but the VM's own.
 BOUND = "bound_elsewhere"
@@ -62,6 +63,8 @@ def explain(invocation: Invocation, name: str, form: str | None) -> None:
         output.line(f"{loss[0].upper()}{loss[1:]}")
     if (fault := seen.status.fault) is not None and fault.code in _BLOCKS_STARTS:
         output.line(f"It cannot start: {fault.detail}")
+    for held in (noted for noted in seen.status.conditions if noted.reason == HELD_UP):
+        output.line(printable(f"It is waiting: {held.message}"))
     for failed in seen.status.failed_on:
         output.line(f"Node {describe_failed(failed)}")
     for line in at_odds(plan, seen, name):

@@ -38,6 +38,8 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
     # The status also has the assigned addresses; releases before 0.5 do not send it.
     nics = (seen.status.nics if isinstance(seen, VmView) else ()) or spec.nics
     at_most = ", at the maximum size" if spec.max_vcpus else ""
+    encrypted = seen.status.encrypted_disks if isinstance(seen, VmView) else ()
+    disks = (_disk(disk, is_encrypted=disk.name in encrypted) for disk in spec.disks)
     return [
         ("Size", f"{spec.vcpus} vCPUs, {out.mebibytes(spec.memory_mib)}"),
         *next_size_fields(seen.next_size if isinstance(seen, VmView) else None),
@@ -48,7 +50,7 @@ def spec_fields(seen: VmView | PlannedSpec, on_node_loss: str = "") -> list[tupl
         ("Boot", _boot(spec.boot)),
         *_secure_boot_fields(seen),
         *([] if spec.container else [("Command line", spec.boot.cmdline or out.NOTHING)]),
-        ("Disks", "\n".join(map(_disk, spec.disks)) or out.NOTHING),
+        ("Disks", "\n".join(disks) or out.NOTHING),
         ("CDs", ", ".join(cdrom.image or "(empty)" for cdrom in spec.cdroms) or out.NOTHING),
         ("NICs", "\n".join(map(_nic, nics, spec.nics)) or out.NOTHING),
         ("Hardware", hardware_words(spec.hardware)),
@@ -134,12 +136,13 @@ def _boot(boot: BootSpec) -> str:
     return f"{boot.kernel}, {boot.initrd or 'no initrd'}"
 
 
-def _disk(disk: DiskSpec) -> str:
+def _disk(disk: DiskSpec, *, is_encrypted: bool) -> str:
     origin = "" if disk.source is None else f", from image {disk.source.image}"
     rates = ((disk.limits.iops, "IOPS"), (disk.limits.mib_per_s, "MiB/s"))
     limits = " and ".join(f"{rate} {unit}" for rate, unit in rates if rate)
     limited = f", limited to {limits}" if limits else ""
-    return f"{disk.name}: {disk.size_gib} GiB in pool {disk.pool}{origin}{limited}"
+    encrypted = ", encrypted" if is_encrypted else ""
+    return f"{disk.name}: {disk.size_gib} GiB in pool {disk.pool}{encrypted}{origin}{limited}"
 
 
 def _nic(nic: NicSpec | NicStatusView, wanted: NicSpec) -> str:

@@ -10,6 +10,7 @@ from sdk.errors import Problem
 from sdk.views.vm import (
     Adoption,
     FailedStarts,
+    MovedView,
     NicSpec,
     VmCloudView,
     VmRow,
@@ -27,6 +28,8 @@ def state_of(vm: VmView) -> str:
     unreachable = "node unreachable" if status.node_silent_since else ""
     notes = (
         _peer_state(vm) or ("Waiting" if waits else status.phase),
+        f"held (move to {vm.moved.cloud})" if vm.moved else "",
+        "held" if vm.cloud and vm.cloud.held else "",
         _io_fault(status),
         "network disconnected" if _is_disconnected(status) else "",
         "link down" if any(nic.link == "down" for nic in vm.spec.nics) else "",
@@ -104,13 +107,15 @@ def vm_of_row(item: msgspec.Raw) -> VmView:
     """Return a VM as far as a table shows it."""
     row = decode(item, VmRow)
     waits, down = row.waits, (NicSpec(link="down"),) * row.links_down
+    cloud = VmCloudView(name=row.cloud or "", as_of=row.cloud_as_of, held=row.cloud_held)
     return VmView(
         id=row.id,
         name=row.name,
         tenant=row.tenant,
         created_at=row.created_at,
         adoption=None if row.adoption is None else Adoption(stage=row.adoption),
-        cloud=None if row.cloud is None else VmCloudView(name=row.cloud, as_of=row.cloud_as_of),
+        cloud=None if row.cloud is None else cloud,
+        moved=None if row.moved_to is None else MovedView(cloud=row.moved_to),
         peer_migration=row.peer_migration,
         spec=VmSpec(vcpus=row.vcpus, memory_mib=row.memory_mib, nics=down),
         status=VmStatusView(

@@ -96,6 +96,12 @@ class CloneVm(Struct, frozen=True, kw_only=True, tag="clone_vm"):
             snapshot, needs_tpm = snapshot_of(original, self.snapshot_id), not self.new_tpm
             notes += check_snapshot_firmware(transaction, original, snapshot, needs_tpm=needs_tpm)
         vm = self.vm.make(transaction)
+        if not _has_same_keys(original, vm):
+            raise StateConflict(
+                f"cannot clone {original.name!r}: a clone has copies of its files, and those are "
+                f"not encrypted with the tenant's key. Encrypt it first (novacron vm encrypt "
+                f"{original.name}), or restore a backup of it as a new VM"
+            )
         operation = self._operation(transaction, vm, notes)
         open_saga(transaction, operation)
         transaction.audit(CLONE, vm.id, by, vm.tenant)
@@ -294,7 +300,13 @@ def hold_original(transaction: Transaction, operation: Operation) -> Operation:
 def has_same_disks(original: Vm, clone: Vm, snapshot_id: str) -> bool:
     """Return whether the original's disks still match those allocated for its clone."""
     sizes = {disk.name: disk.size_gib for disk in cloned_disks(original, snapshot_id)}
-    return sizes == {disk.name: disk.size_gib for disk in clone.spec.disks}
+    is_same = sizes == {disk.name: disk.size_gib for disk in clone.spec.disks}
+    return is_same and _has_same_keys(original, clone)
+
+
+def _has_same_keys(original: Vm, clone: Vm) -> bool:
+    names = (disk.name for disk in clone.spec.disks)
+    return all(original.disks.key_of(name) == clone.disks.key_of(name) for name in names)
 
 
 def name_files(transaction: Transaction, operation: Operation) -> Operation:
@@ -316,7 +328,8 @@ def with_copied_files(clone: Vm, files: tuple[DiskFiles, ...]) -> Vm:
     copies = tuple(_copies(clone.id, disk, counts[disk.name]) for disk in clone.spec.disks)
     change = max(counts.values()) - 1
     status = replace(clone.status, disk_change=change)
-    return replace(clone, disks=DiskState(change=change, files=copies), status=status)
+    state = DiskState(change=change, files=copies, keys=clone.disks.keys)
+    return replace(clone, disks=state, status=status)
 
 
 def with_whole_disks(clone: Vm) -> Vm:

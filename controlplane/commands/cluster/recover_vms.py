@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.copied_records import put_images, put_secrets
 from controlplane.commands.cluster.found_deletions import last_generation
+from controlplane.commands.cluster.found_keys import claim_key
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.cluster.restored_vm import restored_vm
@@ -28,6 +29,7 @@ from controlplane.commands.vm.disks import without_disk
 from controlplane.commands.vm.locate_vm import ReportedDomain, is_stopped
 from controlplane.commands.vm.lost_deletions import hidden_record
 from controlplane.commands.vm.recovered_nics import NicRecovery, is_not_found
+from shared.derived.key_uses import keys_of
 from shared.derived.pools import configured_pools, pools_of
 from shared.derived.vm_properties import condition, disks_change, is_deleted
 from shared.errors import QuotaExceeded, StateConflict
@@ -142,6 +144,9 @@ class _Recovery:
         vm = self._with_name(vm)
         forget_deleted(transaction, vm.id)
         self._put_secrets()
+        for key_id in sorted(keys_of(vm)):
+            if why := claim_key(transaction, key_id, vm.tenant):
+                self._notes.append(f"it {why}")  # Its guest may run, so it needs a record anyway.
         put_images(transaction, self._copy, vm.tenant, order.replicas, self._notes)
         transaction.audit(RECOVER, vm.id, order.by, vm.tenant)
         transaction.event("vm.recovered", vm.id, order.by, tenant=vm.tenant, name=vm.name)
@@ -275,10 +280,15 @@ class _Recovery:
         own = self._copy.version
         alike = (v.number for v in group.versions if own and _content(v) == _content(own))
         number = max(alike, default=0)
-        if own is not None and not number:
+        if number != group.current.number:
+            # The group may be the outdated one. An obstacle would be a dead end if the version's
+            # image comes back only with this VM.
+            vm = replace(vm, protected=True)
+            origin = "" if own is None else f", from template {own.template!r},"
             self._notes.append(
-                f"VM group {name!r} lacks its version, from template {own.template!r}, and will "
-                "replace it: to prevent that, repeat the group's update before the recovery"
+                f"its version{origin} is not the current one of VM group {name!r}, so it is "
+                "protected from replacement. To avoid that, repeat the group's update before the "
+                f"recovery; to have it replaced, run novacron vm unprotect {vm.id}"
             )
         placement = vm.spec.placement
         rules = tuple(

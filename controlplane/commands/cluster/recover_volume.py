@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.found_keys import claim_key
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.transaction import Author, Transaction
@@ -19,7 +20,8 @@ from shared.records.volumes import Volume
 class RecoverVolume(Struct, frozen=True, kw_only=True, tag="recover_volume"):
     """Returns the volume's id. Raises NameTaken, NotFound, StateConflict, UpgradeUnfinished.
 
-    ``files`` is its backing chain on the node. A recorded volume keeps its name and tenant.
+    ``files`` is its backing chain on the node, and ``key`` what their headers name. A recorded
+    volume keeps its name and tenant.
     """
 
     volume_id: str
@@ -29,6 +31,7 @@ class RecoverVolume(Struct, frozen=True, kw_only=True, tag="recover_volume"):
     node_id: str
     files: tuple[str, ...]
     size_gib: int
+    key: str = ""
     by: Author
 
     def decide(self, transaction: Transaction) -> str:
@@ -73,7 +76,11 @@ class RecoverVolume(Struct, frozen=True, kw_only=True, tag="recover_volume"):
             files=self.files,
             change=max(volume.change, cluster.epoch * NUMBERS_PER_S),
             salvage=volume.salvage and replace(volume.salvage, tops=()),
+            key=self.key,
+            is_encrypted=bool(self.key),
         )
+        if self.key and (why := claim_key(transaction, self.key, volume.tenant)):
+            raise StateConflict(f"{self.files[-1]} {why}")
         transaction.audit("volume.recover", volume.id, self.by, volume.tenant)
         if known is None:
             return make_named(transaction, volume, self.by)

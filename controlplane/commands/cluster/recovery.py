@@ -14,6 +14,7 @@ from controlplane.commands.cluster.found_changes import with_copied_changes, wit
 from controlplane.commands.cluster.found_deletions import give_up_record, is_overtaken
 from controlplane.commands.cluster.found_filters import keep_filters
 from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
+from controlplane.commands.cluster.found_moves import with_found_move
 from controlplane.commands.cluster.found_nics import keep_added_nics
 from controlplane.commands.cluster.found_settings import with_copied_image, with_settings_of_guest
 from controlplane.commands.cluster.found_snapshots import (
@@ -138,6 +139,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         place = locate(self.seen, attempt_generation(vm))
         vm = self._with_copy(transaction, vm, place if isinstance(place, Located) else None)
         runs = isinstance(place, Located) and not place.at_rest
+        if vm.moved or (self.copy is not None and self.copy.vm.moved):
+            vm = with_found_move(transaction, vm, self.copy, runs=runs)
+            put_vm(transaction, vm)
         if self.released and not isinstance(place, Undecided):
             if runs and any(each.power in RUNNING_POWERS for each in self.released):
                 self._hold(transaction, vm, f"it is running, and so is {_listed(self.released)}")
@@ -257,7 +261,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         power: Power,
         caveat: str = "",
     ) -> None:
-        power = Power.STOPPED if has_migrated(vm) else power
+        power = Power.STOPPED if has_migrated(vm) or vm.moved else power
         vm = without_past_discards(vm, place.seen.generation)
         vm = with_found_firmware(transaction, vm, place.seen.sighting)
         seen, before = place.seen, vm.status

@@ -18,6 +18,7 @@ from shared.model import AttemptState, Node, ObservedPower, Operation, Power, Re
 from shared.parts.attachments import VmSnapshot
 from shared.records.backups import Backup, BackupSeries
 from shared.records.deleted import Deleted, PurgeCause
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.standbys import StandbyCopy, StandbySeries
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_schedules import VmSchedule
@@ -50,6 +51,7 @@ class EffectKind(enum.Enum):
     DELETE_BACKUP = "delete a backup"
     DELETE_COPY = "delete a standby copy"
     DELETE_TPM_STATE = "delete a TPM state"
+    DESTROY_KEY = "destroy a tenant's key"
     RENT_INSTANCE = "rent an instance"
 
 
@@ -106,6 +108,8 @@ def _of_change(transaction: Transaction, before: Record, after: Record | None) -
             left = {c.id for c in after.copies} if isinstance(after, StandbySeries) else set()
             lost = (copy for copy in before.copies if not (stays and copy.id in left))
             yield from (Effect(EffectKind.DELETE_COPY, before, copy) for copy in lost)
+        case TenantKey(destroyed_at=None), TenantKey(secret=b""):
+            yield Effect(EffectKind.DESTROY_KEY, before)
         case SavedFirmware(), None:
             yield Effect(EffectKind.DELETE_TPM_STATE, before)
         # It goes with its VM, whose deletion is an effect of its own.

@@ -9,6 +9,7 @@ from msgspec import UNSET, Struct, UnsetType
 from msgspec.structs import replace
 
 from controlplane.commands.identity.held_roles import grant_epoch
+from controlplane.commands.resources.disk_keys import schedule_destruction
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -29,6 +30,7 @@ from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.firewall import DEFAULT_GROUP
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.quota_limits import Quota
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import Cell
 from shared.records.identity import Tenant
 from shared.records.ledger import DELETED_TENANTS_MAX, LEDGER, LedgerHead
@@ -100,7 +102,7 @@ class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
     """Returns the tenant's id. Raises NotFound, StateConflict; InUse while it owns something.
 
     Also while it has other cells, where it may own VMs. Its members lose their roles there, since
-    no other tenant ever gets its id.
+    no other tenant ever gets its id. Its key is destroyed later, once its deleted VMs are purged.
     """
 
     tenant_id: str
@@ -127,6 +129,8 @@ class DeleteTenant(Struct, frozen=True, kw_only=True, tag="delete_tenant"):
                 "them first"
             )
         keep_tenant_name(transaction, tenant)
+        for key in [key for key in transaction.all_of(TenantKey) if key.tenant == tenant.id]:
+            schedule_destruction(transaction, key, self.by)
         return delete_named(transaction, tenant, self.by)
 
 

@@ -44,6 +44,9 @@ def reasons_against_memory(
         yield FieldError("/memory", "not_running", why)
     if tie := device_tie(vm):
         yield FieldError("/memory", "host_device", f"{tie}: take the snapshot without memory")
+    if vm.disks.keys:
+        why = "the VM is encrypted, and its memory would be saved in clear: leave the memory out"
+        yield FieldError("/memory", "encrypted", why)
     if quiesced:
         why = "cannot be combined with memory: the guest would resume with frozen file systems"
         yield FieldError("/quiesced", "conflict", why)

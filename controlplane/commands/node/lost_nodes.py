@@ -41,7 +41,6 @@ from shared.derived.vm_properties import (
     is_deleted,
     is_displaced,
     may_have_disks,
-    switches_pool,
     unknown_node,
 )
 from shared.errors import StateConflict
@@ -160,14 +159,6 @@ def _check_removable(transaction: Transaction, node: Node) -> None:
             f"node {node.name!r} knows the progress: restore the backup as a new VM, and delete "
             "this one"
         )
-    # A VM cannot be deleted while one of its volumes switches, so that must not be the way out.
-    undecided = (vm for vm in vms if switches_pool(vm) and not _switches_volume(vm))
-    if switching := [vm.name for vm in undecided if _moves(vm, node)]:
-        raise StateConflict(
-            f"disks of {named('VMs', switching)} were moving to another pool, and only node "
-            f"{node.name!r} knows whether the move completed: bring the node back online, or "
-            "delete these VMs"
-        )
     if starting := [vm.name for vm in vms if _is_to_restart(vm, node) and not vm.status.unproven]:
         raise StateConflict(
             f"{named('VMs', starting)} of node {node.name!r} "
@@ -215,10 +206,11 @@ def _has_copies(transaction: Transaction, vm: Vm, node: Node) -> bool:
     return is_lost_with(vm, node) and not is_being_released(vm) and bool(usable_copies(series))
 
 
-def _switches_volume(vm: Vm) -> bool:
+def has_lost_switch(vm: Vm) -> bool:
+    """Return whether a disk that outlives its node was switching pools; a deletion takes both."""
     move = vm.disks.move
     volumes = {disk.name for disk in vm.spec.disks if disk.volume is not None}
-    return move is not None and move.switching and move.disk in volumes
+    return move is not None and move.switching and (move.disk in volumes or not vm.deleting)
 
 
 def _is_moving(vm: Vm, node: Node) -> bool:
@@ -246,7 +238,7 @@ def _clear(transaction: Transaction, vm: Vm, node: Node, by: Author) -> None:
     if vm.status.migration is not None or vm.status.unproven is not None:
         return
     if vm.status.node == node.id:
-        if _switches_volume(vm):
+        if has_lost_switch(vm):
             vm = with_lost_switch(transaction, vm, node)
         if is_being_released(vm):
             # The node may have released it before it was lost: then its files belong to its domain.

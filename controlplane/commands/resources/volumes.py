@@ -9,6 +9,7 @@ from controlplane.commands.deleted.keeping import new_deletion, record_deleted
 from controlplane.commands.dismissals import delete_with_dismissals
 from controlplane.commands.operations import put_vm
 from controlplane.commands.reservations import check_volume_unreserved, holder_name
+from controlplane.commands.resources.disk_keys import key_for_new_disk
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
@@ -42,6 +43,7 @@ class CreateVolume(Struct, frozen=True, kw_only=True, tag="create_volume"):
             size_gib=self.size_gib,
             pool=self.pool,
             protected=self.protected,
+            key=key_for_new_disk(transaction, self.tenant),
         )
         return make_named(transaction, volume, self.by)
 

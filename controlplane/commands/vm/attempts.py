@@ -27,6 +27,7 @@ from controlplane.commands.operations import (
 )
 from controlplane.commands.peers.marks import check_acknowledged
 from controlplane.commands.reservations import check_start_unreserved
+from controlplane.commands.resources.disk_keys import key_hold
 from controlplane.commands.restored import RECOVERED, check_recovered
 from controlplane.commands.start_order.queue import dequeued, queued
 from controlplane.commands.stop_proof import starts_alone
@@ -132,7 +133,7 @@ class PermitStart(Struct, frozen=True, kw_only=True):
         check_recovered(transaction, vm)
         check_start_unreserved(transaction, vm)
         node = transaction.node(vm.status.node)
-        if why := start_ban(transaction.cluster(), node, vm):
+        if why := start_ban(transaction.cluster(), node, vm) or key_hold(transaction, vm):
             raise StateConflict(why)
         check_acknowledged(transaction, vm, node)
         if (memory := memory_for_start(vm)) is None:

@@ -1,4 +1,4 @@
-"""Moves a disk of a VM, with its snapshots, to another pool of its node.
+"""Moves a disk of a VM, with its snapshots, to another pool of its node; or encrypts it.
 
 While the node copies, the record names the old files alone, and ``DiskState.move`` beside them. One
 numbered change then names the copies. The node deletes the copies of a move that the record no
@@ -14,6 +14,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.operations import put_vm
+from controlplane.commands.resources.disk_keys import key_hold
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.shared_objects import may_use_pool
 from controlplane.commands.transaction import Author, Transaction
@@ -21,6 +22,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.commands.vm.disks import check_changeable, disk_of
 from controlplane.commands.vm.moved_disks import in_pool, with_copies
+from shared.derived.key_uses import why_unavailable
 from shared.derived.snapshot_memory import memory_file_name, memory_files
 from shared.derived.vm_properties import (
     backup_tie,
@@ -35,6 +37,7 @@ from shared.journals.backups import BackupClaim
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Vm
 from shared.parts.attachments import PoolFile
 from shared.parts.disk_moves import DiskMove, DiskMoveJournal, MovedFile
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.pools import Pool
 from shared.records.volumes import Volume
 
@@ -46,13 +49,15 @@ MOVE_DEADLINE = timedelta(days=5)
 class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
     """Returns the operation's id. Raises NotFound, MoveRefused, UpgradeUnfinished.
 
-    ``steps`` and ``no_return`` are those of the saga.
+    ``steps`` and ``no_return`` are those of the saga. With a ``key``, the disk stays in its pool.
     """
 
     vm_id: str
     disk: str
     pool: str
     mib_per_s: int = 0
+    key: str = ""
+    parent: str | None = None
     steps: tuple[str, ...]
     no_return: frozenset[str]
     by: Author
@@ -61,10 +66,10 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         require_level(transaction, STORAGE_LEVEL, "moving a disk")
         vm = transaction.vm(self.vm_id)
         disk = disk_of(vm, self.disk)
-        if reasons := (*self._against_pool(transaction, vm, disk), *_against_vm(transaction, vm)):
+        if reasons := tuple(self.reasons(transaction)):
             raise MoveRefused(reasons)
         journal = DiskMoveJournal(
-            disk=disk.name, source=disk.pool, pool=self.pool, mib_per_s=self.mib_per_s
+            disk=disk.name, source=disk.pool, pool=self.pool, mib_per_s=self.mib_per_s, key=self.key
         )
         operation = new_saga(
             transaction,
@@ -76,12 +81,14 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
             by=self.by,
             within=MOVE_DEADLINE,
             journal=journal,
+            parent=self.parent,
         )
         if vm.status.node is None:
-            changed = replace(vm, spec=in_pool(vm.spec, disk.name, self.pool))
+            state = vm.disks.with_key(disk.name, self.key) if self.key else vm.disks
+            changed = replace(vm, spec=in_pool(vm.spec, disk.name, self.pool), disks=state)
         else:
             move = self._move(transaction, operation.id, vm, disk)
-            copies = tuple(move.names.values())
+            copies = tuple(dict.fromkeys(move.names.values()))
             journal = replace(journal, node=vm.status.node, change=move.change, copies=copies)
             operation = replace(operation, saga=journal)
             claim = BackupClaim(operation=operation.id, node=vm.status.node, moves=True)
@@ -92,6 +99,39 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         transaction.audit(MOVE_DISK, vm.id, self.by, vm.tenant)
         _event(transaction, f"{MOVE_DISK}_requested", operation, self.by)
         return operation.id
+
+    def reasons(self, transaction: Transaction) -> Iterator[FieldError]:
+        """Yield all that speaks against the move."""
+        vm = transaction.vm(self.vm_id)
+        disk = disk_of(vm, self.disk)
+        yield from (self._against_key if self.key else self._against_pool)(transaction, vm, disk)
+        if not _has_files_or_no_node(transaction, vm, disk) and (
+            self.key or self.pool != disk.pool
+        ):
+            yield FieldError("", "never_ran", f"{vm.name!r} has not run yet: start it first")
+        yield from _against_vm(transaction, vm)
+
+    def _against_key(
+        self, transaction: Transaction, vm: Vm, disk: DiskSpec
+    ) -> Iterator[FieldError]:
+        key = transaction.find(TenantKey, self.key)
+        if key is not None and key.destruction is not None:
+            yield FieldError("", "no_key", "the tenant's key is scheduled for destruction")
+        elif why := why_unavailable(self.key, key):
+            yield FieldError("", "key_unavailable", why)
+        if vm.disks.snapshots:
+            why = (
+                f"{vm.name!r} has snapshots, which would stay in clear: delete them first "
+                f"(novacron vm snapshot ls {vm.name})"
+            )
+            yield FieldError("", "has_snapshots", why)
+        if vm.disks.pivot is not None:
+            yield FieldError("", "disks_in_use", "its node is merging its files: try again shortly")
+        if other := vm.replicated_to or (vm.transit and vm.transit.other):
+            why = (
+                f"{other.peer} gets copies of its disks, which cannot be encrypted: end that first"
+            )
+            yield FieldError("", "replicated", why)
 
     def _against_pool(
         self, transaction: Transaction, vm: Vm, disk: DiskSpec
@@ -111,8 +151,6 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
             lacks = "no node has a" if node is None else "the VM's node has no"
             choice = f"choose one of {', '.join(others)}" if others else "there is no other pool"
             yield FieldError("/pool", "missing_pool", f"{lacks} pool {self.pool!r}: {choice}")
-        if not _has_files_or_no_node(transaction, vm, disk):
-            yield FieldError("", "never_ran", f"{vm.name!r} has not run yet: start it first")
 
     def _move(
         self, transaction: Transaction, operation_id: str, vm: Vm, disk: DiskSpec
@@ -125,13 +163,13 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
         if (pivot := vm.disks.pivot) is not None and pivot.disk == disk.name:
             names = (*names, pivot.new)  # its result drops the file that does not exist
         memory = self._memory_along(transaction, vm, disk)
-        first = vm.disks.change + 1
+        first, last = vm.disks.change + 1, vm.disks.change + len(memory) + len(names)
         files = [
             MovedFile(original=name, copy=memory_file_name(vm.id, number))
             for number, name in enumerate(memory, start=first)
         ]
         files += (
-            MovedFile(original=name, copy=next_file(vm.id, disk, number))
+            MovedFile(original=name, copy=next_file(vm.id, disk, last if self.key else number))
             for number, name in enumerate(names, start=first + len(memory))
         )
         return DiskMove(
@@ -140,9 +178,10 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
             source=disk.pool,
             pool=self.pool,
             files=tuple(files),
-            change=vm.disks.change + len(files),
+            change=last,
             shared=self.pool in node.shared_pools,
             mib_per_s=self.mib_per_s,
+            key=self.key,
         )
 
     def _memory_along(self, transaction: Transaction, vm: Vm, disk: DiskSpec) -> list[str]:
@@ -232,6 +271,8 @@ def _against_vm(transaction: Transaction, vm: Vm) -> Iterator[FieldError]:
     except StateConflict as conflict:
         code = StateConflict.code if vm.adoption is None else "adopted"
         yield FieldError("", code, str(conflict))
+    if why := key_hold(transaction, vm):
+        yield FieldError("", "key_unavailable", why)
     node = transaction.find(Node, vm.status.node or "")
     if vm.status.unproven is not None or (node is not None and node.is_off):
         yield FieldError(

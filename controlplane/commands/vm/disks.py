@@ -26,6 +26,7 @@ from controlplane.commands.operations import (
     record_done,
 )
 from controlplane.commands.reservations import check_volume_unreserved, holder_name
+from controlplane.commands.resources.disk_keys import key_for_new_disk
 from controlplane.commands.schedule_marks import with_refused_snapshot
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.tpm import replace_firmware, undo_replacement
@@ -157,6 +158,14 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
             attached_files = DiskFiles(disk=disk.name, files=volume.files)
             # The VM may have had another disk of this name, or this one with other data.
             state = replace(with_invalid_bitmaps(state), files=(*state.files, attached_files))
+        else:
+            volume = replace(volume, key=volume.key or key_for_new_disk(transaction, vm.tenant))
+        if volume.key and vm.replicated_to is not None:
+            raise StateConflict(
+                f"volume {volume.name!r} is encrypted, so {vm.replicated_to.peer} would get no "
+                f"more copies of {vm.name!r}: take the VM out of its recovery plan first"
+            )
+        state = state.with_key(disk.name, volume.key)
         attached = replace(volume, vm=vm.id, disk=disk.name, outdated="", unconfirmed_top=None)
         transaction.put(replace(attached, updated_at=transaction.now))
         disks, top = (*vm.spec.disks, disk), volume.unconfirmed_top
@@ -463,7 +472,8 @@ def without_disk(vm: Vm, name: str) -> Vm:
     """Return a VM without a disk and without the record of its files."""
     disks = tuple(disk for disk in vm.spec.disks if disk.name != name)
     files = tuple(file for file in vm.disks.files if file.disk != name)
-    return replace(vm, spec=replace(vm.spec, disks=disks), disks=replace(vm.disks, files=files))
+    state = replace(vm.disks.with_key(name, ""), files=files)
+    return replace(vm, spec=replace(vm.spec, disks=disks), disks=state)
 
 
 def discard_unused_files(vm: Vm, state: DiskState) -> DiskState:

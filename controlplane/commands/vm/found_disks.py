@@ -321,4 +321,6 @@ def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[
         replace(volume, vm=vm.id, disk=name, deleting=False, updated_at=transaction.now)
     )
     spec = replace(vm.spec, disks=(*vm.spec.disks, disk))
-    return replace(vm, spec=spec, disks=replace(vm.disks, files=recorded))
+    return replace(
+        vm, spec=spec, disks=replace(vm.disks.with_key(name, volume.key), files=recorded)
+    )

@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import open_operation_id, put_vm
 from controlplane.commands.rebalance_journal import is_of_automatic_run
+from controlplane.commands.resources.disk_keys import key_hold
 from controlplane.commands.sagas import new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, has_level, require_level
@@ -232,7 +233,7 @@ def check_movable(transaction: Transaction, vm: Vm) -> None:
     claim = vm.status.migration
     if claim is not None:
         raise StateConflict(f"{vm.name!r} is already being migrated, by {claim.operation}")
-    if tie := backup_tie(vm) or change_tie(vm):
+    if tie := backup_tie(vm) or change_tie(vm) or key_hold(transaction, vm):
         raise StateConflict(f"{vm.name!r} cannot migrate now: {tie}")
     if tie := migration_blocker(vm):
         raise StateConflict(f"{vm.name!r} cannot leave its node: {tie}")

@@ -30,10 +30,10 @@ def with_copies(vm: Vm, move: DiskMove) -> Vm:
     names = move.names
 
     def copied(chains: tuple[DiskFiles, ...]) -> tuple[DiskFiles, ...]:
-        return tuple(
-            replace(chain, files=tuple(names.get(name, name) for name in chain.files))
-            for chain in chains
-        )
+        return tuple(replace(chain, files=copies_of(chain)) for chain in chains)
+
+    def copies_of(chain: DiskFiles) -> tuple[str, ...]:
+        return tuple(dict.fromkeys(names.get(name, name) for name in chain.files))
 
     def moved(memory: SnapshotMemory) -> SnapshotMemory:
         if memory.file.name not in names:
@@ -48,6 +48,8 @@ def with_copies(vm: Vm, move: DiskMove) -> Vm:
         replace(snapshot, files=copied(snapshot.files)) for snapshot in vm.disks.snapshots
     )
     state = with_memories(replace(vm.disks, files=copied(files), snapshots=snapshots), moved)
+    if move.key:
+        state = state.with_key(move.disk, move.key)
     return replace(vm, spec=in_pool(vm.spec, move.disk, move.pool), disks=state)
 
 
@@ -58,14 +60,20 @@ def with_made_move(transaction: Transaction, vm: Vm, move: DiskMove) -> Vm:
     if volume is not None:
         chain = next(file for file in files_of(vm.id, vm.spec, vm.disks) if file.disk == disk.name)
         moved = replace(volume, pool=move.pool, node=vm.status.node, files=chain.files)
+        if move.key:
+            moved = replace(moved, key=move.key, is_encrypted=True)
         if volume.salvage is not None:
             moved = replace(moved, salvage=replace(volume.salvage, other_files=()))
         transaction.put(replace(moved, updated_at=transaction.now))
+    is_whole = move.shared or bool(move.key)
     origins = tuple(
-        replace(origin, copied=True) if move.shared and origin.disk == move.disk else origin
+        replace(origin, copied=True) if is_whole and origin.disk == move.disk else origin
         for origin in vm.origins
     )
-    return replace(vm, origins=origins, disks=replace(vm.disks, move=None))
+    status = vm.status
+    if move.key and move.disk not in status.encrypted_disks:
+        status = replace(status, encrypted_disks=(*status.encrypted_disks, move.disk))
+    return replace(vm, origins=origins, disks=replace(vm.disks, move=None), status=status)
 
 
 def with_refused_move(vm: Vm) -> Vm:

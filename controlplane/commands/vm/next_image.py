@@ -10,28 +10,35 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.operations import delete_unused_seeds
+from controlplane.commands.resources.disk_keys import key_for_new_disk
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import check_changeable, discard_unused_files
+from shared.derived.key_uses import why_unavailable
 from shared.derived.vm_properties import SETTINGS_KNOWN, next_file, with_next_settings
 from shared.errors import StateConflict
 from shared.model import DisksBefore, Vm
 from shared.parts.attachments import DiskFiles, DiskOrigin
 from shared.parts.spec_parts import DiskSource
+from shared.records.encryption.tenant_keys import TenantKey
 
 
 def with_next_image(transaction: Transaction, vm: Vm, by: Author) -> Vm:
     """Return a VM that is about to start, with the root disk of its next image.
 
-    A start never waits for that: while its disks are busy, the VM keeps the old image and settings.
+    A start never waits for that: while its disks are busy, or no disk can be created with its
+    tenant's key, the VM keeps the old image and settings.
     """
     image = vm.next_image
     if image is None or vm.disks.move is not None or vm.disks.lazy:
         return vm
+    old, number = vm.spec.disks[0], vm.disks.change + 1
     try:
         check_changeable(transaction, vm)
+        key = vm.disks.key_of(old.name) or key_for_new_disk(transaction, vm.tenant)
     except StateConflict:
         return vm
-    old, number = vm.spec.disks[0], vm.disks.change + 1
+    if key and why_unavailable(key, transaction.find(TenantKey, key)):
+        return vm
     source = replace(old.source or DiskSource(image=""), image=image.name)
     disks = (replace(old, source=source), *vm.spec.disks[1:])
     snapshots = (
@@ -48,7 +55,7 @@ def with_next_image(transaction: Transaction, vm: Vm, by: Author) -> Vm:
         rewound=number,
         misleading=vm.disks.rewound if vm.disks.misleading is None else vm.disks.misleading,
     )
-    state = discard_unused_files(vm, state)
+    state = discard_unused_files(vm, state.with_key(old.name, key))
     origin = DiskOrigin(disk=old.name, image=image.id, copied=source.copy)
     transaction.event("vm.image_changed", vm.id, by, tenant=vm.tenant, detail=image.name)
     delete_unused_seeds(transaction, vm, with_next_settings(vm))

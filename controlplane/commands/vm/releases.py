@@ -146,6 +146,11 @@ def _blockers_of_created(transaction: Transaction, vm: Vm) -> Iterator[str]:
             f"only NovaCron's VMs can be in overlay networks ({private}): stop it, remove those "
             f"NICs (novacron vm nic rm {vm.name} NETWORK), and start it again"
         )
+    if vm.disks.keys:
+        yield (
+            "its disks are encrypted, and only NovaCron can give a node their key: export them "
+            f"instead (novacron vm export {vm.name})"
+        )
     if phase in _IN_BETWEEN:
         yield f"it is {phase.value}: wait until it is running or stopped"
     elif attempt is None or node is None or attempt.node != node.id:

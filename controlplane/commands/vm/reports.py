@@ -24,6 +24,7 @@ from controlplane.commands.operations import (
     request_failed,
     vm_gone_from_node,
 )
+from controlplane.commands.resources.disk_keys import with_seen_keys
 from controlplane.commands.restored import is_of_before_restore
 from controlplane.commands.standby_series import with_copy_hint
 from controlplane.commands.start_order.queue import queued, with_reported_answer
@@ -159,6 +160,7 @@ class ObserveVm(Struct, frozen=True, kw_only=True):
         observed = observe_resume(with_finished_job(transaction, observed, report), report)
         observed = with_reported_answer(with_granted_pivot(transaction, observed, report), report)
         observed = with_live_report(transaction, observed, report, self.by)
+        observed = with_seen_keys(transaction, observed, report.disk_keys)
         # A report with nothing new but its revision is not worth a write.
         if observed != replace(
             vm, status=replace(vm.status, observed_revision=observed.status.observed_revision)

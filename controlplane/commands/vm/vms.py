@@ -41,8 +41,9 @@ from controlplane.commands.operations import (
     vm_gone_from_node,
 )
 from controlplane.commands.reservations import check_start_unreserved
+from controlplane.commands.resources.disk_keys import new_disk_state
 from controlplane.commands.schedule_marks import is_off_by_schedule, with_power_request
-from controlplane.commands.standby_series import delete_standby_of, retire
+from controlplane.commands.standby_series import delete_standby_of, retire, why_copies_stay
 from controlplane.commands.start_order.queue import dequeued
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -172,6 +173,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             uefi_variables=_first_variables(transaction, self.spec, parts.origins),
             generation_id=first_generation_id(transaction, vm_id),
             origins=parts.origins,
+            disks=new_disk_state(transaction, self.tenant, self.spec.disks),
             seed=None if self.seed is None else self.seed.id,
             flavor=None if flavor is None else flavor.name,
             expiry=None if self.expiry is None else new_expiry(transaction, self.expiry),
@@ -339,6 +341,8 @@ class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):
             if vm.transit.arrival is not None and not self.purge:
                 return replace(self, purge=True).decide(transaction)  # It has no disks yet.
             vm = before_deletion(transaction, vm)
+        if vm.moved is not None and transaction.is_automatic and not vm.deleting:
+            raise StateConflict(f"only a person can delete {vm.name!r}: {vm.moved.why_held}")
         vm = deletable(transaction, vm)
         check_action(VmAction.DELETE, vm)
         if tie := backup_tie(vm):
@@ -347,6 +351,13 @@ class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):
             raise StateConflict(
                 f"{vm.name!r} is protected from deletion: unprotect it first (novacron vm "
                 f"unprotect {vm.name})"
+            )
+        why = why_copies_stay(vm, transaction.standby_series_of(vm.id))
+        if why and (transaction.is_automatic or not self.purge):
+            raise StateConflict(
+                f"cannot delete {vm.name!r}: {why}, and an undelete would not restore them. Start "
+                f"it from a copy (novacron standby start {vm.name}), or give the data up (novacron "
+                f"vm rm {vm.name} --purge)"
             )
         unknown = undeletable_data(vm)
         if unknown:

@@ -11,18 +11,20 @@ from msgspec import Struct
 from shared.model import Node, Operation, Record, Vm, VmStatus
 from shared.parts.cloud_instance import CloudInstance
 from shared.parts.node_power import NodePower
+from shared.records.admission import Admission
 from shared.records.alerts import Alert, AlertRoute
 from shared.records.backups import BackupSeries, BackupTarget, Vault
 from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import Cell, Membership
 from shared.records.idempotency import IdempotencyRecord
-from shared.records.identity import ApiKey, LoginLink, Session, Totp
+from shared.records.identity import Account, ApiKey, LoginLink, ServiceAccount, Session, Totp
 from shared.records.ledger import LedgerHead
 from shared.records.network.routers import LoadBalancer
 from shared.records.node_hardware import NodeHardware
 from shared.records.policies import EventRule
-from shared.records.sign_on import Guesses
+from shared.records.sign_on import Guesses, IdentityProvider
 from shared.records.standbys import StandbySeries
 from shared.records.vm_groups import VmGroup
 from shared.records.vm_schedules import VmSchedule
@@ -46,13 +48,15 @@ _FIELDS: dict[type[Struct], str] = {
     Cluster: "backed_up_at ovn balancer node_lost_at",
     # Reported again by nodes, vaults, clouds and cells.
     VmStatus: """generation attempt power_seen observed_revision answered_request addresses
-        conditions crashes not_before fault failed_on locked_since backup program start_order""",
+        conditions crashes not_before fault failed_on locked_since backup program start_order
+        encrypted_disks""",
     Node: """state state_since boot_id inventory foreign_domains faults standby_gib
         ovn_behind_since failing_parts helpers""",
     NodePower: "proven_at faults answers",
     CloudInstance: "state detail as_of month run_s running_since",
     Cloud: "spent status",
     Vault: "problem",
+    TenantKey: "status",
     Cell: "behind_since problem",
     Membership: "directory_at",
     LoadBalancer: "health",
@@ -75,6 +79,27 @@ IGNORED_FIELDS = {kind: frozenset(names.split()) for kind, names in _FIELDS.item
 def calls_for_backup(before: Record | None, after: Record | None) -> bool:
     """Return whether a restore would miss this creation, change or deletion."""
     return type(before or after) not in IGNORED_KINDS and _differs(before, after)
+
+
+def is_revocation(before: Record | None, after: Record | None) -> bool:
+    """Return whether a change withdraws access, which a restore would grant again."""
+    if isinstance(after, Admission):
+        was_revoked = isinstance(before, Admission) and before.revoked_at is not None
+        return after.revoked_at is not None and not was_revoked
+    granted = _grants(before)
+    remaining = _grants(after) if granted else ()
+    return any(grant not in remaining for grant in granted)
+
+
+def _grants(record: Record | None) -> tuple[object, ...]:
+    if isinstance(record, ApiKey):
+        return (record.id,)
+    if isinstance(record, IdentityProvider):
+        return (record.id, *((rule.group, rule.tenant, rule.role) for rule in record.rules))
+    if isinstance(record, Account) and not record.disabled:
+        trusts = record.trusts if isinstance(record, ServiceAccount) else ()
+        return (record.id, *record.roles.items(), *trusts)
+    return ()
 
 
 def _differs(before: object, after: object) -> bool:

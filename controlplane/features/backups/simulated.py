@@ -19,6 +19,7 @@ from msgspec.structs import replace
 
 from controlplane.features.backups.simulated_buckets import Archive, SimulatedBuckets
 from controlplane.features.backups.simulated_sources import Question, SimulatedSources
+from controlplane.features.backups.simulated_uploads import SimulatedUploads
 from controlplane.ports.vaults import CALL_LIMIT_S
 from shared.derived.problems import problem, problem_of
 from shared.disk_stream.simulated import SimulatedDisk
@@ -37,6 +38,7 @@ from shared.messages.vault import (
     Accepted,
     AdoptTarget,
     BackupsDeleted,
+    CheckCloud,
     DeleteBackups,
     EndJob,
     FileRead,
@@ -54,6 +56,7 @@ from shared.messages.vault import (
     TargetAdopted,
     TargetMade,
     TargetState,
+    UploadDisks,
     VaultAnswer,
     VaultJobState,
     VaultPlace,
@@ -136,6 +139,7 @@ class SimulatedVault:
         self.files: dict[tuple[str, str], dict[str, bytes]] = {}
         self.wrong: list[str] = []
         self.sources = SimulatedSources()
+        self.uploads = SimulatedUploads()
         self.buckets = SimulatedBuckets(self)
         self._jobs: dict[str, _Job] = {}
         self._copies: dict[str, _Copy] = {}
@@ -144,6 +148,7 @@ class SimulatedVault:
     def restart(self) -> None:
         """Lose the jobs in progress, as a process does; completed work and offers remain."""
         self.buckets.fetches.clear()
+        self.uploads.due_s.clear()
         for job in self._jobs.values():
             for link in job.links.values():
                 link.close()
@@ -200,6 +205,10 @@ class SimulatedVault:
             raise StateConflict(self.problem)
         if isinstance(request, Question):
             return self.sources.answer(request)
+        if isinstance(request, CheckCloud):
+            return self.uploads.check(request)
+        if isinstance(request, UploadDisks):
+            return self.uploads.poll(request, self._archive(request), self.transfer_s)
         if isinstance(request, BucketRequest):
             return self.buckets.answer(request)
         match request:
@@ -218,6 +227,7 @@ class SimulatedVault:
                 return self._read(request)
             case EndJob():
                 self._copies.pop(request.work, None)
+                self.uploads.due_s.pop(request.work, None)
                 self.buckets.fetches.pop(request.work, None)
                 ended = self._jobs.pop(request.work, None)
                 for link in () if ended is None else ended.links.values():
@@ -360,11 +370,12 @@ class SimulatedVault:
 
     def _copied(self, request: CopyDisks, archives: dict[str, Archive]) -> VaultJobState:
         """Go on with a copy, which has the disks of its beginning. Raises NovacronError."""
-        vm = self.sources.entered(request.place).vms.get(request.key)
+        source = self.sources.entered(request.place)
+        vm = source.vms.get(request.key)
         if vm is None or vm.disks.keys() != {disk.ref for disk in request.disks}:
             raise SourceFailed(f"{request.key} is gone, or has other disks")
         now_s, size = asyncio.get_running_loop().time(), sum(d.size_bytes for d in request.disks)
-        disks = {disk.name: dict(vm.disks[disk.ref]) for disk in request.disks}
+        disks = source.content(vm, request)
         state = VaultJobState(stage=Stage.WORKING, bytes_done=size // 2, bytes_total=size)
         started = _Copy(now_s + self.transfer_s, self.clock.now(), vm.starts, vm.runs, disks, state)
         copy = self._copies.setdefault(request.backup, started)
@@ -381,7 +392,7 @@ class SimulatedVault:
             size_gib=size // GIB,
             read_bytes=BLOCK_BYTES * sum(map(len, disks.values())),
             took_s=self.transfer_s,
-            many_moments=many_moments,
+            many_moments=many_moments and not request.snapshots,
         )
         archives[request.backup] = Archive(backup, request.record, copy.disks)
         del self._copies[request.backup]
@@ -435,7 +446,7 @@ class SimulatedVault:
         if target not in self.targets:
             raise NotFound(f"this vault has no target {target}")
 
-    def _archive(self, request: OfferDisks | VerifyBackup | ReadRecord) -> Archive:
+    def _archive(self, request: OfferDisks | VerifyBackup | ReadRecord | UploadDisks) -> Archive:
         self._check_target(request.target)
         archive = self.archives.get((request.target, request.vm), {}).get(request.backup)
         if archive is None:

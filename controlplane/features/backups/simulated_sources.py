@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from shared.errors import SourceFailed, SourceUnreachable, StateConflict
 from shared.messages.source_calls import (
+    CopyDisks,
     Decided,
     GuestsSeen,
     HostKeyRead,
@@ -93,6 +94,13 @@ class SimulatedSource:
         vm = self.vms[found.key] = OldVm(found, runs=runs)
         return vm
 
+    def refresh(self) -> None:
+        """Bring ``vms`` up to date, before each request."""
+
+    def content(self, vm: OldVm, request: CopyDisks) -> dict[str, dict[int, int]]:
+        """Return the disks that a copy reads, by name. Raises SourceFailed."""
+        return {disk.name: dict(vm.disks[disk.ref]) for disk in request.disks}
+
     def guest(self, vm: OldVm) -> OldGuest:
         """Return what the source says of a VM. Of files it can only tell that they are in use."""
         off = OldPower.UNKNOWN if self.url.startswith("files:") else OldPower.OFF
@@ -164,6 +172,7 @@ class SimulatedSources:
         source = self.at.get(url)
         if source is None or source.is_away:
             raise SourceUnreachable(f"{url} cannot be reached")
+        source.refresh()
         return source
 
 

@@ -15,7 +15,6 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.holdings import holding_of
-from controlplane.features.clouds.port import ResourceType
 from controlplane.features.costs.prices import (
     Item,
     ItemKind,
@@ -29,7 +28,8 @@ from controlplane.features.costs.prices import (
 from controlplane.services.schemas.price_views import CloudPriceView
 from shared.model import Vm
 from shared.parts.cloud_instance import CloudInstance, InstanceState
-from shared.records.clouds import Cloud, Spent
+from shared.providers.port import ResourceType
+from shared.records.clouds import Artifact, Cloud, Spent
 from shared.records.ledger import Holding
 from shared.records.price_lists import PRICE_DECIMALS, PriceList, cloud_item, month_of
 
@@ -165,6 +165,10 @@ class Billing:
             count = 1 if kind is ResourceType.INSTANCE else size_gib
         ticks = self._this.ticks(item, count * self._this.month_s)
         return None if ticks is None else self._this.text(self._this.cents(ticks))
+
+    def artifact_price(self, cloud: str, artifact: Artifact) -> str | None:
+        """Return the most that it costs for a month: providers bill only the data in it."""
+        return self.resource_price(cloud, ResourceType.SNAPSHOT, size_gib=artifact.size_gib)
 
     def outlook(self, cloud: Cloud, tenant: str, vms: Iterable[Vm]) -> Outlook:
         """Return a tenant's two months; ``vms`` may include those of other tenants."""

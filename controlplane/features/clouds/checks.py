@@ -7,15 +7,15 @@ from datetime import timedelta
 from functools import partial
 
 from controlplane.commands.operations import ADOPT
-from controlplane.features.clouds.billing import NOT_INCLUDED
-from controlplane.features.clouds.port import TAG, ResourceType
+from controlplane.features.clouds.billing import NOT_INCLUDED, instance_of
 from controlplane.features.clouds.services.calls import billing_now
 from controlplane.features.clouds.services.clouds import limit_views
 from controlplane.services.context import Context, Principal, read_permission
 from controlplane.services.issue import NAME, Issue
-from controlplane.services.schemas.finding_views import FindingCode
+from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.telemetry.health import Rows
 from shared.model import Vm
+from shared.providers.port import IMAGE_TYPE, TAG, ResourceType
 from shared.records.clouds import LIMIT_WARNING_PERCENT, Cloud
 
 DELETION_LIMIT = timedelta(hours=1)
@@ -64,12 +64,22 @@ def _of_cloud(context: Context, cloud: Cloud) -> Iterator[Issue]:
         kind = ResourceType(orphan.kind)
         price = billing.resource_price(cloud.name, kind, orphan.type, orphan.size_gib)
         adopt = f"adopt it (novacron cloud adopt {NAME} {orphan.id}), or "
+        noun = IMAGE_TYPE if orphan.type == IMAGE_TYPE else kind
         yield issue(
             code=FindingCode.CLOUD_ORPHAN,
-            detail=f"{kind} {orphan.id} has this cluster's tag but no VM, and costs "
+            detail=f"{noun} {orphan.id} has this cluster's tag but no VM, and costs "
             f"{billing.monthly(price)} ({NOT_INCLUDED})",
             remedy=f"{adopt * (kind is ResourceType.INSTANCE)}delete it at the provider",
         )
+    for artifact in cloud.artifacts:
+        if artifact.problem:
+            cost = billing.monthly(billing.artifact_price(cloud.name, artifact))
+            yield issue(
+                code=FindingCode.CLOUD_ORPHAN,
+                detail=f"{artifact.kind.value} {artifact.id} is no longer needed and costs up to "
+                f"{cost}, but its deletion has failed: {artifact.problem}",
+                remedy="NovaCron retries: correct the cause, or delete it at the provider",
+            )
 
 
 def _of_tenants(context: Context, principal: Principal, cloud: Cloud) -> Iterator[Issue]:
@@ -89,6 +99,13 @@ def _of_tenants(context: Context, principal: Principal, cloud: Cloud) -> Iterato
         if not principal.scope.shows(vm.tenant):
             continue
         issue = partial(Issue, kind="vm", id=vm.id, name=vm.name)
+        if instance_of(vm).runs_against_hold:
+            yield issue(
+                code=FindingCode.IMPORT_OLD_GUEST_RUNS,
+                detail=f"was started at cloud {cloud.name}, although its original was freed",
+                remedy=f"novacron vm shutdown {NAME}",
+                verdict=FindingVerdict.FAILED,
+            )
         if _is_stuck(context, vm):
             yield issue(
                 code=FindingCode.CLOUD_DELETION_STUCK,

@@ -5,8 +5,7 @@ from __future__ import annotations
 from controlplane.crypto.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.clouds.checks import check_clouds, cloud_figures
-from controlplane.features.clouds.port import NoProviders, Providers
-from controlplane.features.clouds.reconcilers.inventory import Pace
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.reconcilers.loops import run_clouds
 from controlplane.features.clouds.routes import ROUTES
 from controlplane.features.clouds.secret import account_of, with_key
@@ -17,6 +16,7 @@ from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.clouds import CloudVms
 from controlplane.services.extensions import Checks
+from shared.providers.port import NoProviders, Providers
 from shared.records.clouds import Cloud
 
 

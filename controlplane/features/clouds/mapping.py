@@ -44,9 +44,18 @@ def nic_of(target: str) -> CloudNic:
 
 
 def mapped(
-    records: Records, cloud: Cloud, tenant: str, spec: VmSpec, flavor: str | None
+    records: Records,
+    cloud: Cloud,
+    tenant: str,
+    spec: VmSpec,
+    flavor: str | None,
+    *,
+    is_uploaded: bool = False,
 ) -> tuple[Mapped | None, tuple[FieldError, ...]]:
-    """Return a VM at a cloud, or else all the reasons why it cannot be there."""
+    """Return a VM at a cloud, or else all the reasons why it cannot be there.
+
+    ``is_uploaded``: its image is made of its own disks, and is still unknown.
+    """
     faults = list(_unsupported(spec))
 
     def lacks(pointer: str, kind: str, name: str) -> None:
@@ -61,10 +70,10 @@ def mapped(
         lacks("/flavor", "flavor", flavor)
     else:
         faults += _too_large(spec, instance_type)
-    image = _image_name(records, tenant, spec)
+    image = "" if is_uploaded else _image_name(records, tenant, spec)
     if image is None:
         faults.append(FieldError("/spec/disks", "missing", "a VM at a cloud needs an image"))
-    elif image not in cloud.images or not is_open(records, cloud, "image", image, tenant):
+    elif image and not (image in cloud.images and is_open(records, cloud, "image", image, tenant)):
         lacks("/spec/disks/0/source/image", "image", image)
     for index, nic in enumerate(spec.nics):
         name = nic.network
@@ -88,7 +97,7 @@ def mapped(
         networks=tuple(mapped_name("network", nic.network) for nic in spec.nics),
     )
     launch = Launch(
-        image=cloud.images[image],
+        image=cloud.images[image] if image else "",
         disks_gib=tuple(disk.size_gib for disk in spec.disks),
         nics=tuple(nic_of(cloud.networks[nic.network]) for nic in spec.nics),
         requested=requested,

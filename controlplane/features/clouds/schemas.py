@@ -7,8 +7,8 @@ from typing import Annotated
 
 from msgspec import Meta, Struct
 
-from controlplane.features.clouds.port import ResourceType
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import ResourceType
 from shared.records.clouds import MAPPINGS_MAX, UNCONFIRMED_MAX
 from shared.records.price_lists import Money
 from shared.text.names import Name, OneLine, Reference

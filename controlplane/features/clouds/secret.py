@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.crypto.encryption import Ciphertext, Encryptor, available
-from controlplane.features.clouds.port import Account
+from shared.parts.cloud_instance import Account
 from shared.records.clouds import Cloud
 
 _WHAT = "the credentials of clouds"

@@ -4,14 +4,18 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
+from collections import Counter
 from collections.abc import Awaitable, Callable, Iterable
 from typing import Any, TypeVar, cast
 
 from msgspec.structs import replace
 
-from controlplane.features.clouds.port import (
+from controlplane.features.clouds.simulated_artifacts import SimulatedArtifacts
+from shared.errors import CloudNotAsked, CloudRefused
+from shared.parts.cloud_instance import Account, CloudDisk, InstanceState
+from shared.providers.port import (
     TAG,
-    Account,
     CloudApi,
     Identity,
     Instance,
@@ -21,9 +25,7 @@ from controlplane.features.clouds.port import (
     Resources,
     ResourceType,
 )
-from shared.errors import CloudNotAsked, CloudRefused
-from shared.parts.cloud_instance import CloudDisk, InstanceState
-from shared.records.clouds import InstanceType
+from shared.records.clouds import Artifact, ArtifactKind, InstanceType
 
 T = TypeVar("T")
 # Gets the name of a call and a function that makes it, and may fail before or after that.
@@ -39,6 +41,7 @@ TYPES = tuple(
         ("m5d.large", 2, 8, "the data on its instance store"),
     )
 )
+_OF_ARTIFACTS = ("begin_upload", "register_image", "artifact", "delete_artifact")
 _NEXT = {
     InstanceState.PENDING: InstanceState.RUNNING,
     InstanceState.STOPPING: InstanceState.STOPPED,
@@ -55,6 +58,7 @@ class SimulatedCloud:
 
     A change of state takes ``transition_s``. ``unlisted`` are ids that listings omit, ``protected``
     those with termination protection. ``accounts`` are those of credentials that contain a text.
+    ``blocks`` is the content of each disk, and ``starts`` counts those of each instance.
     """
 
     def __init__(self, account: str = "123456789012", transition_s: float = 0.0) -> None:
@@ -68,6 +72,9 @@ class SimulatedCloud:
         self.protected: set[str] = set()
         self.missing: tuple[str, ...] = ()
         self.created: list[NewInstance] = []
+        self.artifacts = SimulatedArtifacts()
+        self.blocks: dict[str, dict[int, int]] = {}
+        self.starts: Counter[str] = Counter()
         self._numbers = itertools.count(1)
         self._changes_at_s: dict[str, float] = {}
 
@@ -130,6 +137,7 @@ class SimulatedCloud:
 
     def _begin(self, instance_id: str, state: InstanceState) -> None:
         self.change(instance_id, state=state)
+        self.starts[instance_id] += state is InstanceState.PENDING
         self._changes_at_s[instance_id] = asyncio.get_running_loop().time() + self.transition_s
 
     def _existing(self, instance_id: str) -> Instance:
@@ -146,7 +154,7 @@ class SimulatedCloud:
         return self.machines.get(instance_id)
 
     def resources(self) -> Resources:
-        return Resources(tuple(self.others.values()))
+        return Resources((*self.others.values(), *self.artifacts.listed()))
 
     def disk(self, disk_id: str) -> Resource | None:
         return self.others.get(disk_id)
@@ -160,11 +168,17 @@ class SimulatedCloud:
         self.created.append(new)
         public = tuple(f"203.0.113.{len(self.created) % 250}" for nic in new.nics if nic.public)
         tags = {TAG: new.tag}
-        made = self.add(new.name, new.type, new.disks_gib, tags=tags, public_addresses=public)
+        uploaded = self.artifacts.disks_of(new.image)
+        sizes = (*new.disks_gib, *(disk.artifact.size_gib for disk in uploaded[1:]))
+        made = self.add(
+            new.name, new.type, sizes, tags=tags, public_addresses=public, image=new.image
+        )
+        for disk, content in zip(made.disks, uploaded, strict=False):
+            self.blocks[disk.id] = dict(content.blocks)
         self._begin(made.id, InstanceState.PENDING)
         return made.id
 
-    def power(self, instance_id: str, action: PowerAction) -> None:
+    def power(self, instance_id: str, action: PowerAction, send_by_s: float = math.inf) -> None:
         state = self._existing(instance_id).state
         if action is PowerAction.START and state is InstanceState.STOPPED:
             self._begin(instance_id, InstanceState.PENDING)
@@ -193,6 +207,20 @@ class SimulatedCloud:
     def serial_log(self, instance_id: str) -> bytes:
         return f"Debian GNU/Linux ttyS0\n\n{self._existing(instance_id).name} login: ".encode()
 
+    def upload_obstacles(self, type_name: str, uefi: bool) -> tuple[str, ...]:
+        lacks = f"the credentials lack {', '.join(self.missing)}: add that to their policy"
+        return (lacks,) if self.missing else ()
+
+    def snapshot_disks(self, instance_id: str, tag: str) -> tuple[Artifact, ...]:
+        made = []
+        for disk in self._existing(instance_id).disks:
+            snapshot = self.artifacts.add(
+                ArtifactKind.SNAPSHOT, tag, disk.id, disk.size_gib
+            ).artifact
+            self.artifacts.fill(snapshot.id, self.blocks.get(disk.id, {}))
+            made.append(snapshot)
+        return tuple(made)
+
 
 class _Calls:
     """Makes a ``SimulatedCloud``'s methods the calls of one account's credentials."""
@@ -213,4 +241,4 @@ class _Calls:
         if name == "identify":
             return Identity(account=owner, region=account.region, missing=cloud.missing)
         cloud.advance()
-        return getattr(cloud, name)(*arguments)
+        return getattr(cloud.artifacts if name in _OF_ARTIFACTS else cloud, name)(*arguments)

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 
 from controlplane.features.clouds.billing import instance_of
-from controlplane.features.clouds.port import TAG, Instance, Resource, ResourceType
 from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import TAG, Instance, Resource, ResourceType
 from shared.records.clouds import Orphan
 from shared.records.cluster import Cluster
 
@@ -44,7 +44,7 @@ def orphans(
 ) -> Iterator[Orphan]:
     """Yield the instances and disks that have this cluster's tag and belong to no VM.
 
-    NovaCron creates nothing else. A snapshot with the tag is a backup that has copied it.
+    A snapshot with a VM's tag is a backup that has copied it.
     """
     known = [instance_of(vm) for vm in vms]
     ids = {i for own in known for i in (own.id, *(disk.id for disk in own.disks)) if i}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
 from functools import partial
 
 from controlplane.commands.expiry import PRINCIPAL
 from controlplane.commands.guard.holds import restore_hold
+from controlplane.commands.standby_series import why_copies_stay
 from controlplane.features.expiry.commands import deletion_obstacle
 from controlplane.services.context import Context, Principal
 from controlplane.services.issue import NAME, Issue, minute
@@ -16,6 +17,7 @@ from controlplane.services.schemas.restore_review import PendingAction, pending
 from controlplane.services.schemas.upcoming import UpcomingAction
 from shared.derived.states import vm_phase
 from shared.model import Node, Vm, VmPhase
+from shared.records.standbys import StandbySeries
 
 # A shutdown, and the deletion of a finished job, are announced this early.
 NOTICE = timedelta(days=1)
@@ -56,16 +58,16 @@ async def check_expiries(context: Context, principal: Principal, sees_nodes: boo
     state, now = context.state, context.clock.now()
     vms = (state.vms[vm_id].record for vm_id in state.expiring_vm_ids())
     shown = [
-        (vm, state.find(Node, vm.status.node or ""))
+        (vm, state.find(Node, vm.status.node or ""), state.standby_series_of(vm.id))
         for vm in vms
         if principal.scope.shows(vm.tenant) and vm.adoption is None
     ]
     if not shown:
         return []
     if restore_hold(state.cluster()) is not None:
-        return [_on_hold(vm) for vm, _ in shown if not vm.deleting]
+        return [_on_hold(vm) for vm, *_ in shown if not vm.deleting]
     return await context.offload(
-        lambda: [issue for vm, node in shown for issue in _issues(vm, node, now)]
+        lambda: [issue for vm, node, series in shown for issue in _issues(vm, node, series, now)]
     )
 
 
@@ -83,7 +85,9 @@ def _on_hold(vm: Vm) -> Issue:
     )
 
 
-def _issues(vm: Vm, node: Node | None, now: datetime) -> Iterator[Issue]:
+def _issues(
+    vm: Vm, node: Node | None, series: Iterable[StandbySeries], now: datetime
+) -> Iterator[Issue]:
     expiry, issue = vm.expiry, partial(Issue, kind="vm", id=vm.id, name=vm.name)
     assert expiry is not None, "the index has only VMs with an expiry"
     if expiry.expired_at is None:
@@ -104,7 +108,7 @@ def _issues(vm: Vm, node: Node | None, now: datetime) -> Iterator[Issue]:
     at = expiry.earliest_deletion(now)
     if vm.protected or at is None or (expiry.until is None and at - now > NOTICE):
         return
-    obstacle = deletion_obstacle(vm, node) if at <= now else ""
+    obstacle = (deletion_obstacle(vm, node) or why_copies_stay(vm, series)) if at <= now else ""
     yield issue(
         code=FindingCode.VM_EXPIRED,
         detail="has expired, and will be deleted with its disks",

@@ -13,9 +13,13 @@ from shared.text.names import Name, OneLine
 
 
 class ExportOrder(Struct, frozen=True, kw_only=True):
-    """``disks``: the names of the disks to export; by default all."""
+    """``disks``: the names of the disks to export; by default all.
+
+    ``allow_clear`` confirms that a VM's encrypted disks are exported in clear.
+    """
 
     disks: Annotated[tuple[Name, ...], Meta(max_length=DISKS_MAX)] = ()
+    allow_clear: bool = False
 
 
 class ExportedDisk(Struct, frozen=True, kw_only=True):
@@ -51,12 +55,14 @@ class CaptureOrder(Struct, frozen=True, kw_only=True):
     """``clean``: a temporary clone first removes the guest's identity, for which it needs
     cloud-init. ``replace``: take over names that are in use; existing VMs keep their builds.
     ``share_identity`` confirms that other tenants may get an image that was not cleaned.
+    ``allow_clear`` confirms that the image of an encrypted disk is in clear.
     """
 
     name: Name
     clean: bool = False
     replace: bool = False
     share_identity: bool = False
+    allow_clear: bool = False
 
 
 class ImageCaptureOrder(CaptureOrder, frozen=True, kw_only=True):

@@ -33,7 +33,7 @@ def _reencrypt(encryptor: Encryptor, record: Import) -> Import:
 FEATURE = Feature(
     name="imports",
     secrets=(Secrets(Import, _key_ids, _reencrypt),),
-    requires=("backups",),
+    requires=("backups", "clouds"),
     # Sources first: a repeated request finds its kind by the prefix of an id, such as "import-".
     kinds=(IMPORT_SOURCES, IMPORTS),
     routes=ROUTES,

@@ -6,7 +6,7 @@ import enum
 from datetime import datetime
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from controlplane.telemetry.progress import Progress
 from shared.errors import FieldError
@@ -19,10 +19,10 @@ SourceUrl = Annotated[
     str,
     Meta(
         max_length=1024,
-        pattern=r"^(proxmox|libvirt|vsphere|files)://[^\x00-\x1f\x7f]+$",
+        pattern=r"^(proxmox|libvirt|vsphere|files|cloud)://[^\x00-\x1f\x7f]+$",
         description=(
-            "proxmox://USER@HOST, libvirt://USER@HOST, vsphere://USER@HOST or "
-            "files://USER@HOST/DIRECTORY"
+            "proxmox://USER@HOST, libvirt://USER@HOST, vsphere://USER@HOST, "
+            "files://USER@HOST/DIRECTORY or cloud://NAME"
         ),
     ),
 ]
@@ -55,11 +55,12 @@ class NewImportSource(PlaceOfSource, frozen=True, kw_only=True):
     """``host_key`` is the expected SSH host key, or certificate; ``actions/probe`` reads it.
 
     ``networks`` maps source networks to cluster networks; ``pool`` is the storage pool for disks.
-    vSphere needs the ``password`` of the URL's user, which is stored encrypted.
+    vSphere needs the ``password`` of the URL's user, which is stored encrypted. A cloud has
+    neither.
     """
 
     name: Name
-    host_key: HostKey
+    host_key: HostKey | UnsetType = UNSET
     password: Password | None = None
     networks: Networks = {}
     pool: Name = "default"
@@ -88,7 +89,8 @@ class HostKeyView(Struct, frozen=True, kw_only=True):
 
 class ImportSourceView(Struct, frozen=True, kw_only=True):
     """``authorized_line`` must be in ``authorized_keys`` of the user in ``url``, until the last
-    import has ended. ``imports`` is the number of imports.
+    import has ended. ``imports`` is the number of imports. For a ``cloud``, the ``kind`` is
+    ``unknown``.
     """
 
     id: str
@@ -104,6 +106,7 @@ class ImportSourceView(Struct, frozen=True, kw_only=True):
     networks: dict[str, str]
     pool: str
     imports: int
+    cloud: str | None = None
 
 
 class ImportSourceList(Struct, frozen=True, kw_only=True):

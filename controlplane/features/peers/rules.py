@@ -9,6 +9,7 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from controlplane.commands.record_view import RecordView
+from controlplane.commands.resources.disk_keys import tenant_key
 from controlplane.commands.restored import must_tell
 from controlplane.commands.stop_proof import LATE_START_MAX
 from controlplane.commands.tpm import tpm_of
@@ -50,6 +51,7 @@ def lasting_obstacles(records: Records, vm: Vm) -> list[str]:
         (vm.spec.container, "it is a container: create it there from the same image"),
         (vm.member, "it is a member of a VM group: create the group there"),
         (vm.cloud, "it is at a cloud"),
+        (vm.disks.keys, "it is encrypted, and its key stays here: restore a backup of it there"),
         (vm.spec.devices, "it has a passthrough device: remove that first"),
         (vm.temporary, "an operation has created it, and will delete it"),
         (is_job(vm), "it is a job, which expires when its guest shuts down"),
@@ -57,6 +59,15 @@ def lasting_obstacles(records: Records, vm: Vm) -> list[str]:
         (condition(vm, UEFI_SAVED), "its UEFI variables are too large to be copied"),
     )
     return [why for applies, why in reasons if applies]
+
+
+def check_no_key(transaction: Transaction, tenant: str) -> None:
+    """Raise StateConflict if a tenant's new disks must be encrypted: a peer sends its files."""
+    if tenant_key(transaction, tenant) is not None:
+        raise StateConflict(
+            "the tenant has a key here, but a peer's copy would be in clear: restore a backup of "
+            "the VM here instead, which encrypts it"
+        )
 
 
 def why_marked(vm: Vm, mark: str = "") -> str:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from datetime import datetime, timedelta
 
+from controlplane.commands.resources.disk_keys import key_hold
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.attempts import NotePlacement, PermitStart
 from controlplane.commands.vm.crash_backoff import RESTART_CAP
@@ -77,10 +78,11 @@ class PermitStarts:
         return self._may_fit(stored.record, now) and not self._others.holds_back(stored.record)
 
     def _knows_ban(self, vm: Vm) -> bool:
-        """Whether maintenance forbids a VM's start, and its record says so already."""
+        """Whether maintenance or a key forbids a VM's start, and its record says so already."""
         state = self._term.state
         node = state.find(Node, vm.status.node or "")
-        if node is None or not (ban := start_ban(state.cluster(), node, vm)):
+        ban = node and (start_ban(state.cluster(), node, vm) or key_hold(state, vm))
+        if not ban:
             return False
         return (placed := condition(vm, PLACED)) is not None and placed.message == ban
 

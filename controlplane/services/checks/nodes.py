@@ -154,9 +154,7 @@ def _copies(node: Node) -> Iterator[Issue]:
     if inventory is None or not loses_writes(inventory.versions.qemu):
         return
     has_own = any(not pool.shared for pool in inventory.pools)
-    harm = (
-        ", but cannot do so when a VM with local disks migrates from this node" if has_own else ""
-    )
+    harm = ", and migrates VMs with local disks from this node only offline" if has_own else ""
     yield _issue(
         node,
         FindingCode.QEMU_LOSES_WRITES,

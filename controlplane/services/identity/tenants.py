@@ -22,6 +22,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
 from controlplane.services.authentication import account_of
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.pricing import Pricing
+from controlplane.services.resources.deleted_dependents import has_key
 from controlplane.services.resources.named_resources import (
     ResourceKind,
     find_item,
@@ -80,7 +81,8 @@ class TenantView(Struct, frozen=True, kw_only=True):
 
     ``cells``: the other cells in which a hub's tenant counts. ``from_hub``: in a member, it is one.
 
-    In the dry run of a deletion, ``notes`` name the deleted VMs that it affects.
+    ``has_key``: its new disks are encrypted. In the dry run of a deletion, ``notes`` name the
+    deleted VMs and the key that it affects.
     """
 
     id: str
@@ -95,6 +97,7 @@ class TenantView(Struct, frozen=True, kw_only=True):
     cells: tuple[str, ...]
     from_hub: bool
     share_memory: bool
+    has_key: bool = False
     notes: tuple[str, ...] = ()
 
 
@@ -174,6 +177,7 @@ def _view(context: Context, versioned: Versioned[Tenant]) -> TenantView:
         usage=dict(zip(MEASURES, context.state.usage(tenant.id), strict=True)),
         cells=tuple(sorted(cell.name for cell in cells)),
         from_hub=bool(tenant.hub_id),
+        has_key=has_key(context, tenant),
     )
 
 

@@ -4,9 +4,15 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.node.lost_nodes import RemoveLostNode, is_lost_with, lost_disks
+from controlplane.commands.node.lost_nodes import (
+    RemoveLostNode,
+    has_lost_switch,
+    is_lost_with,
+    lost_disks,
+)
+from controlplane.commands.vm.moved_disks import with_lost_switch
 from controlplane.services.context import Context, Permission, Principal
-from controlplane.services.dry_run import dry_run
+from controlplane.services.dry_run import dry_run, scratch_transaction
 from controlplane.services.node.nodes import node_view
 from controlplane.services.node.standby_copies import lost_copies
 from controlplane.services.placement.plans import plan_view, planned_vm
@@ -41,13 +47,20 @@ async def plan_lost_node(context: Context, principal: Principal, reference: str)
     revision = cluster_revision(context.state)
     await dry_run(context, RemoveLostNode(node_id=node.id, by=principal.author))
     here = [stored.record for stored in context.state.vms_on(node.id)]
+    switches = {
+        vm.id: vm.disks.move.disk
+        for vm in here
+        if vm.disks.move and vm.status.node == node.id and has_lost_switch(vm)
+    }
+    scratch = scratch_transaction(context)
+    here = [with_lost_switch(scratch, vm, node) if vm.id in switches else vm for vm in here]
     vms = tuple(_planned(context, vm, node) for vm in here if vm.status.node == node.id)
     plan = plan_view(REMOVE_LOST, (*vms, *lost_copies(context, node)), revision)
     return replace(
         plan,
         notes=await deletion_notes(context, principal, node),
         losses=(
-            *(loss for vm in here for loss in _disks(vm, node)),
+            *(loss for vm in here for loss in _disks(vm, node, switches.get(vm.id))),
             *_volumes(context.state, node),
         ),
     )
@@ -58,13 +71,14 @@ def _planned(context: Context, vm: Vm, node: Node) -> PlannedVm:
     return planned_vm(context, vm, action, None)
 
 
-def _disks(vm: Vm, node: Node) -> tuple[LossView, ...]:
-    """Return the disks that a VM, or a deleted one, has only on a node."""
+def _disks(vm: Vm, node: Node, switching: str | None) -> tuple[LossView, ...]:
+    """Return the disks that a VM, or a deleted one, has only on a node, or has newer there."""
     if vm.status.node == node.id and is_standby_vm(vm):
         return tuple(_loss("standby copies", vm.name, disk) for disk in vm.spec.disks)
     if vm.status.node == node.id:
         lost = lost_disks(vm, node)
-        shared = (disk for disk in vm.spec.disks if disk not in lost and data_elsewhere(vm))
+        newer = (disk for disk in vm.spec.disks if data_elsewhere(vm) or disk.name == switching)
+        shared = (disk for disk in newer if disk not in lost)
         return (
             *(_loss("disk", vm.name, disk) for disk in lost),
             *(_loss("newest data", vm.name, disk) for disk in shared),

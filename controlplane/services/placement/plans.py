@@ -16,6 +16,7 @@ from controlplane.commands.network.migration_paths import ordinary_network_notes
 from controlplane.commands.vm.vm_patch import VmPatch, at_next_start, is_resized, patched
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.crypto.encryption import available
+from controlplane.sagas.preflight import unsafe_copy_blockers
 from controlplane.scheduler.moves import copied_disks, loss_blocker
 from controlplane.services.clouds import CloudVms, action_command, cloud_offers
 from controlplane.services.context import Context, Permission, Principal
@@ -38,7 +39,6 @@ from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.spec.growth import check_growth
 from controlplane.services.spec.validation import check_new_vm, new_vm_faults
 from controlplane.services.spec.vm_changes import change_command, check_change
-from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.standby_rules import same_node_notes, usable_copies
 from shared.derived.states import VmAction
 from shared.derived.unpinned_vms import is_stopped
@@ -250,8 +250,7 @@ def planned_vm(context: Context, vm: Vm, action: str, placement: PlacementView |
 
 
 def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -> PlannedVm:
-    """Return a planned migration with what it copies, and notes on its risks for the VM's data."""
-    qemu = "" if source.inventory is None else source.inventory.versions.qemu
+    """Return a planned migration with what it copies, and its risks for the VM's data."""
     target = context.state.nodes.get(planned.target or "")
     if planned.action != MOVE or target is None:
         return planned
@@ -261,14 +260,11 @@ def with_copy_note(context: Context, vm: Vm, planned: PlannedVm, source: Node) -
     if copied or not is_stopped(vm):
         planned = with_network_note(context, planned, source)
     planned = replace(planned, notes=(*planned.notes, *exposed), copy_gib=copy_gib)
-    if not loses_writes(qemu) or is_stopped(vm) or not copied:
+    if is_stopped(vm) or not copied or planned.reasons:
         return planned
-    message = (
-        "a bug in its node's QEMU can lose guest writes at the start of the copy of its local "
-        f"disks. To be safe, update QEMU to {FIXED_RELEASES}, then stop and start the VM before "
-        "migrating it"
-    )
-    return replace(planned, notes=(*planned.notes, message))
+    unsafe = unsafe_copy_blockers(source)
+    reasons = tuple(ReasonView(code=blocker.code, message=blocker.message) for blocker in unsafe)
+    return replace(planned, reasons=reasons)
 
 
 def with_network_note(context: Context, planned: PlannedVm, source: Node) -> PlannedVm:

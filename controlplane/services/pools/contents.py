@@ -38,7 +38,10 @@ CONSUMERS_MAX = 20
 ORPHANS_MAX = 100
 # One request makes at most this many nodes read their directory.
 LISTINGS_MAX = 64
-_OWNER_ID = re.compile(r"(vm|volume|standby-series)-[0-9a-v]+")
+# A disk's file, or a temporary one of a backup or a standby's capture.
+_OWNER_ID = re.compile(
+    r"(?:novacron-(?:scratch|capture)-[^@]+@)?((?:vm|volume|standby-series)-[0-9a-v]+)"
+)
 
 # The files on one node, or with None those that nodes share.
 Listings = list[tuple[Node | None, PoolListing]]
@@ -122,10 +125,10 @@ def _attribute(
         for name in backing:
             if is_memory_file(name):
                 continue  # A record names each one before it is written.
-            if (match := _OWNER_ID.match(name)) and match[0] in records:
-                owners[name] = match[0]
-            elif match and match[0] in series:
-                owners[name] = series[match[0]]
+            if (match := _OWNER_ID.match(name)) and match[1] in records:
+                owners[name] = match[1]
+            elif match and match[1] in series:
+                owners[name] = series[match[1]]
         for top, owner in list(owners.items()):
             name = top
             while (name := backing.get(name, "")) and name not in owners:

@@ -155,6 +155,7 @@ async def recover_volume(
         node_id=place.sharer.id,
         files=tuple(chain),
         size_gib=max(1, place.volumes[top].size_bytes // GIB),
+        key=place.volumes[top].key,
         by=principal.author,
     )
     return item_after(context, VOLUMES, await context.execute(command))

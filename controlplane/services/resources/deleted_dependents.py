@@ -7,16 +7,19 @@ from collections.abc import Sequence
 
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.node.purges import PurgeBefore, PurgeReach, goes_with_node
+from controlplane.commands.resources.disk_keys import DESTRUCTION_DELAY
 from controlplane.commands.resources.pools import DeletePool
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import is_dry_run
 from shared.derived.deleted import base_images, pools_of_deleted
+from shared.derived.key_uses import present_key
 from shared.derived.problems import named
 from shared.errors import Unavailable
 from shared.model import Node, Record, Vm
 from shared.parts.firewall import DEFAULT_GROUP
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.identity import Tenant
 from shared.records.images import Image
 from shared.records.network.security_groups import SecurityGroup
@@ -29,7 +32,21 @@ _POLL_S = 0.5
 
 
 async def deletion_notes(context: Context, principal: Principal, record: Record) -> tuple[str, ...]:
-    """Return what deleting a record would mean for deleted VMs and volumes."""
+    """Return what deleting a record would mean for deleted VMs and volumes, and a tenant's key."""
+    notes = await _notes_on_deleted(context, principal, record)
+    if isinstance(record, Tenant) and has_key(context, record):
+        return (*notes, f"its key would be destroyed within {DESTRUCTION_DELAY.days} days")
+    return notes
+
+
+def has_key(context: Context, tenant: Tenant) -> bool:
+    keys = (stored.record for stored in context.state.all_of(TenantKey))
+    return present_key(keys, tenant.id) is not None
+
+
+async def _notes_on_deleted(
+    context: Context, principal: Principal, record: Record
+) -> tuple[str, ...]:
     found = [deleted for deleted in await _dependents(context, record) if deleted.purge is None]
     if not found:
         return ()

@@ -19,9 +19,19 @@ class MonthPriceView(Struct, frozen=True, kw_only=True):
     unpriced: tuple[str, ...]
 
 
+class ArtifactView(Struct, frozen=True, kw_only=True):
+    """A ``snapshot`` or an ``image`` that a VM was created from, with its monthly price."""
+
+    kind: str
+    id: str
+    size_gib: int
+    price: str | None
+
+
 class CloudPriceView(Struct, frozen=True, kw_only=True):
     """What a VM at a cloud costs in the whole of this ``month``, without traffic and taxes, if it
     is always ``running`` or ``stopped``. Null is unknown: ``unpriced`` names what has no price.
+    ``artifacts`` are billed besides.
     """
 
     month: str
@@ -29,6 +39,7 @@ class CloudPriceView(Struct, frozen=True, kw_only=True):
     running: str | None
     stopped: str | None
     unpriced: tuple[str, ...]
+    artifacts: tuple[ArtifactView, ...] = ()
 
 
 class CloudOffer(Struct, frozen=True, kw_only=True):

@@ -66,6 +66,7 @@ class VmRow(Struct, frozen=True, kw_only=True, gc=False):
     is ``managed`` or ``watched`` for an adopted VM. ``started_at`` is when a running VM was started
     or adopted; a live migration does not change it. ``cloud`` is the name of the VM's cloud, and
     ``cloud_as_of`` is set while that does not answer. ``links_down`` counts its disconnected NICs.
+    ``moved_to`` is the cloud that a held original has moved to.
 
     ``networks``, ``pools`` and ``security_groups`` name those of its NICs and disks. As a tenant's
     overlay network may have the name of another network, ``network_keys`` has the id of each
@@ -103,6 +104,8 @@ class VmRow(Struct, frozen=True, kw_only=True, gc=False):
     vm_group: str | None = None
     cloud: str | None = None
     cloud_as_of: datetime | None = None
+    cloud_held: bool = False
+    moved_to: str | None = None
     links_down: int = 0
     networks: tuple[str, ...] | None = None
     network_keys: tuple[str, ...] | None = None
@@ -228,6 +231,8 @@ def vm_row(
         vm_group=None if vm.member is None else vm.member.group_name,
         cloud=None if cloud is None else cloud.cloud_name,
         cloud_as_of=None if cloud is None else cloud.as_of,
+        cloud_held=cloud is not None and cloud.held,
+        moved_to=None if vm.moved is None else vm.moved.cloud_name,
         links_down=[nic.link for nic in spec.nics].count("down"),
         networks=vm_uses.networks_of(vm),
         network_keys=vm_uses.network_keys_of(vm),

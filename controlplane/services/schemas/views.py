@@ -30,6 +30,7 @@ from shared.derived.vm_properties import (
     migration_of,
     with_next_settings,
 )
+from shared.journals.cloud_moves import Moved
 from shared.journals.kinds import ShownJournal
 from shared.journals.migration import CopyFigures
 from shared.journals.standby_starts import SalvagedOn, StandbyStart
@@ -83,6 +84,7 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     ``secure_boot`` is ``on``, ``off`` or ``unknown``, judged by its UEFI variables; empty unless
     its spec has Secure Boot. ``program`` is that of a container VM; during a restart, the last
     one that has ended. ``growth_limits`` are the maximum sizes that its guest was started with.
+    ``encrypted_disks`` are those whose headers say so.
     """
 
     phase: VmPhase
@@ -107,6 +109,7 @@ class VmStatusView(Struct, frozen=True, kw_only=True):
     secure_boot: str
     program: ProgramStatus | None
     growth_limits: GrowthLimits | None
+    encrypted_disks: tuple[str, ...] = ()
 
 
 class ExpiryView(Struct, frozen=True, kw_only=True):
@@ -125,7 +128,8 @@ class VmCloudView(Struct, frozen=True, kw_only=True):
     """A VM's instance at the cloud ``name``; ``instance`` is null until its creation is confirmed.
 
     ``as_of`` is set while the provider does not answer: the VM is shown as it was then.
-    ``stop_loses`` says what a stop would destroy; such a VM cannot be stopped.
+    ``stop_loses`` says what a stop would destroy; such a VM cannot be stopped. ``original`` is the
+    id of the VM that has moved here; ``held``: that was freed again, so this one cannot start.
     """
 
     name: str
@@ -137,10 +141,21 @@ class VmCloudView(Struct, frozen=True, kw_only=True):
     public_addresses: tuple[str, ...]
     stop_loses: str
     as_of: datetime | None
+    original: str | None = None
+    held: bool = False
+
+
+class MovedView(Struct, frozen=True, kw_only=True):
+    """The VM is held, because it moves or has moved to ``cloud``, as the VM with the id ``vm``."""
+
+    cloud: str
+    vm: str | None
 
 
 class VmView(Struct, frozen=True, kw_only=True):
     """A VM. ``flavor`` is the name of its flavor, ``domain_name`` that of its libvirt domain.
+
+    ``uuid`` is the system UUID that its guest reads from SMBIOS; null at a cloud.
 
     ``next_size`` is the size that it gets at its next start, if a resize is pending, and
     ``next_image`` the name of the container image that it gets then. ``vm_group``
@@ -149,7 +164,8 @@ class VmView(Struct, frozen=True, kw_only=True):
 
     ``live_change`` is the id of the operation that is changing its running guest. The answer to a
     request that has begun one has it even if it has already ended. ``peer_migration`` is set while
-    it migrates between clusters, and for the stopped VM that stays behind.
+    it migrates between clusters, and for the stopped VM that stays behind. ``moved`` is set for
+    the original of a VM at a cloud.
     """
 
     id: str
@@ -163,6 +179,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     protected: bool
     adoption: Adoption | None
     domain_name: str
+    uuid: str | None
     flavor: str | None
     next_size: NextSize | None
     next_image: str | None
@@ -171,6 +188,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     cloud: VmCloudView | None
     live_change: str | None
     peer_migration: PeerMigrationView | None
+    moved: MovedView | None
     spec: VmSpec
     status: VmStatusView
 
@@ -273,7 +291,13 @@ def _cloud(instance: CloudInstance) -> VmCloudView:
         public_addresses=instance.public_addresses,
         stop_loses=instance.stop_loses,
         as_of=instance.as_of,
+        original=instance.original or None,
+        held=instance.held,
     )
+
+
+def _moved(moved: Moved) -> MovedView:
+    return MovedView(cloud=moved.cloud_name, vm=moved.vm if moved.is_created else None)
 
 
 def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
@@ -291,6 +315,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         protected=vm.protected,
         adoption=vm.adoption,
         domain_name=vm.domain_name,
+        uuid=vm.domain_uuid if vm.cloud is None else None,
         flavor=vm.flavor,
         next_size=vm.next_size,
         next_image=None if vm.next_image is None else vm.next_image.name,
@@ -299,6 +324,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         cloud=None if vm.cloud is None else _cloud(vm.cloud),
         live_change=change.operation if change is not None and change.pending else None,
         peer_migration=None if vm.transit is None else peer_migration_view(vm),
+        moved=None if vm.moved is None else _moved(vm.moved),
         spec=vm.spec if vm.cloud is None else replace(vm.spec, power=shown_power(vm)),
         status=VmStatusView(
             phase=vm_phase(vm),
@@ -323,6 +349,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
             secure_boot=secure_boot_state(vm),
             program=status.program,
             growth_limits=status.growth_limits,
+            encrypted_disks=status.encrypted_disks,
         ),
     )
 

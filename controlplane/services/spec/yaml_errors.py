@@ -91,13 +91,11 @@ class _Reading:
     def _node(self, event: Any) -> None:
         is_alias = isinstance(event, yaml.AliasEvent)
         if is_alias and event.anchor not in self._anchors:
-            raise _fault(
-                event, f"refers to *{event.anchor}, but no &{event.anchor} is defined before it"
-            )
+            raise _fault(event, "has an alias without an anchor: quote text that begins with *")
         if event.anchor is not None:
             self._anchors.add(event.anchor)
         if not is_alias and event.tag not in _TAGS:
-            raise _fault(event, f"has the tag {event.tag}, which cloud-init does not know")
+            raise _fault(event, "has a tag that cloud-init lacks: quote text that begins with !")
         self._place(event)
         if isinstance(event, yaml.CollectionStartEvent):
             keys = {} if self._open else self._top

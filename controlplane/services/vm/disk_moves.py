@@ -59,7 +59,7 @@ async def move_disk(
     """
     vm = find_vm(context, principal, reference).record
     command = _command(principal, vm, disk, order)
-    if no_space := await _lack_of_space(context, principal, vm, disk_of(vm, disk), order.pool):
+    if no_space := await lack_of_space(context, principal, vm, disk_of(vm, disk), order.pool):
         raise MoveRefused((*await _reasons(context, command), *no_space))
     return await start_operation(context, command)
 
@@ -75,7 +75,7 @@ async def plan_disk_move(
     vm = find_vm(context, principal, reference).record
     revision, moving = cluster_revision(context.state), disk_of(vm, disk)
     reasons = await _reasons(context, _command(principal, vm, disk, order))
-    reasons += await _lack_of_space(context, principal, vm, moving, order.pool)
+    reasons += await lack_of_space(context, principal, vm, moving, order.pool)
     node, size_bytes = context.state.find(Node, vm.status.node or ""), None
     try:
         size_bytes = (
@@ -127,20 +127,22 @@ async def _reasons(context: Context, command: MoveDisk) -> tuple[FieldError, ...
     return ()
 
 
-async def _lack_of_space(
-    context: Context, principal: Principal, vm: Vm, disk: DiskSpec, pool: str
+async def lack_of_space(
+    context: Context, principal: Principal, vm: Vm, disk: DiskSpec, new_pool: str | None
 ) -> tuple[FieldError, ...]:
-    """Return why the new pool cannot take the disk; empty if it can."""
+    """Return why a new pool, or without one its own, cannot take a copy of the disk."""
+    pool, remedy = new_pool or disk.pool, "free up space there"
+    remedy += ", or choose another pool" if new_pool else ""
     snapshot = await snapshot_now(context)
     node = snapshot.nodes.get(vm.status.node or "")
     is_in_progress = vm.disks.move is not None and vm.disks.move.disk == disk.name
-    if node is None or pool not in node.pools or pool == disk.pool or is_in_progress:
+    if node is None or pool not in node.pools or new_pool == disk.pool or is_in_progress:
         return ()
-    facts = node.pools[pool]
+    facts, pointer = node.pools[pool], "/pool" if new_pool else ""
     if facts.limits.is_overcommitted and (
         lack := await _lack_of_free_space(context, principal, vm, disk, pool, facts)
     ):
-        return lack
+        return (FieldError(pointer, "no_room", f"{lack}: {remedy}"),)
     needed_gib = disks_by_pool(vm, (disk.name,))[disk.pool]
     free_gib = max(0.0, snapshot.free_gib(node, pool))
     if needed_gib <= free_gib:
@@ -148,46 +150,54 @@ async def _lack_of_space(
     free = f"only {free_gib:.1f} GiB are" if principal.sees_cell else "less is"
     why = (
         f"disk {disk.name!r} needs {needed_gib} GiB in pool {pool!r}, where {free} free and not "
-        "allocated: free up space there, or choose another pool"
+        f"allocated: {remedy}"
     )
-    return (FieldError("/pool", "no_room", why),)
+    return (FieldError(pointer, "no_room", why),)
 
 
 async def _lack_of_free_space(
     context: Context, principal: Principal, vm: Vm, disk: DiskSpec, name: str, pool: PoolView
-) -> tuple[FieldError, ...]:
+) -> str:
     """Return why an overcommitted pool cannot take the disk's data; its node checks that again."""
     size_bytes = 0
     with contextlib.suppress(NovacronError):
         size_bytes = await stored_bytes(context.ask, principal.request_id, vm, (disk,))
-    size_bytes += _image_bytes(context, vm, disk, name)
-    if not (why := copy_shortage(name, pool, size_bytes)):
-        return ()
-    why = why if principal.sees_cell else f"pool {name} has too little free space"
-    return (FieldError("/pool", "no_room", f"{why}: free up space there, or choose another pool"),)
+    if name == disk.pool or _copies_image(context, vm, disk, name):
+        size_bytes += image_bytes(context, vm, disk)
+    why = copy_shortage(name, pool, size_bytes)
+    return why if principal.sees_cell or not why else f"pool {name} has too little free space"
 
 
-def _image_bytes(context: Context, vm: Vm, disk: DiskSpec, pool: str) -> int:
-    """Return the size of the image that a move copies too: into a shared pool, or out of Ceph."""
+def _copies_image(context: Context, vm: Vm, disk: DiskSpec, pool: str) -> bool:
+    """Return whether a move copies the disk's image too: into a shared pool, or out of Ceph."""
     node = context.state.find(Node, vm.status.node or "")
     shared = frozenset[str]() if node is None else node.shared_pools
     pools = (stored.record for stored in context.state.all_of(Pool))
-    if not ceph_pools_of(pools, (disk,)) and (disk.pool in shared or pool not in shared):
-        return 0
+    return bool(ceph_pools_of(pools, (disk,))) or (disk.pool not in shared and pool in shared)
+
+
+def image_bytes(context: Context, vm: Vm, disk: DiskSpec) -> int:
+    """Return the size of the image below a disk."""
     origins = (origin for origin in vm.origins if origin.disk == disk.name and not origin.copied)
     images = (context.state.find(Image, origin.image) for origin in origins)
     return sum(image.size_bytes for image in images if image is not None)
 
 
+def copy_words(size_bytes: int, limit_mib_per_s: int) -> str:
+    """Return the size and the likely duration of a copy, for a plan."""
+    speed = min(limit_mib_per_s or ASSUMED_MIB_PER_S, ASSUMED_MIB_PER_S)
+    duration_s = -(-size_bytes // (speed * MIB))
+    minutes, gib = round(duration_s / 60), size_bytes / GIB
+    time = f"{minutes} min" if minutes > 1 else f"{max(1, duration_s)} s"
+    size = f"{gib:.1f} GiB" if gib >= 1 else f"{size_bytes / MIB:.0f} MiB"
+    return f"{size} to copy, about {time} at {speed} MiB/s"
+
+
 def _notes(move: PlannedDiskMove, mib_per_s: int) -> tuple[str, ...]:
     """Return a plan in words."""
     what = f"disk {move.disk} moves from pool {move.source} to {move.pool}"
-    if move.size_bytes is not None and move.duration_s is not None:
-        minutes = round(move.duration_s / 60)
-        time = f"{minutes} min" if minutes > 1 else f"{max(1, move.duration_s)} s"
-        gib = move.size_bytes / GIB
-        size = f"{gib:.1f} GiB" if gib >= 1 else f"{move.size_bytes / MIB:.0f} MiB"
-        what += f": {size} to copy, about {time} at {mib_per_s} MiB/s"
+    if move.size_bytes is not None:
+        what += f": {copy_words(move.size_bytes, mib_per_s)}"
     outlives = {
         (True, True): "its disks still allow an HA restart if its node fails",
         (False, True): "after the move, its disks allow an HA restart if its node fails",

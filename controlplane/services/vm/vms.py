@@ -17,7 +17,7 @@ from controlplane.services.clouds import CloudVms, action_command
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.pages import check_whole_limit, records, walk
-from controlplane.services.revisions import epoch_of
+from controlplane.services.revisions import catch_up_with_leader, epoch_of
 from controlplane.services.schemas.requests import NewVm, VmQuery
 from controlplane.services.schemas.rows import VmRowList
 from controlplane.services.schemas.views import (
@@ -60,9 +60,22 @@ class _Page(Struct, frozen=True):
     revision: str
 
 
+class VmReadQuery(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    """``latest``: answer with every acknowledged write, or with 503 without a leader."""
+
+    latest: bool = False
+
+
+_ANY_STATE = VmReadQuery()
+
+
 @needs(Permission.VMS_READ)
-async def get_vm(context: Context, principal: Principal, reference: str) -> VmView:
-    """Return one VM. Raises Forbidden, NotFound."""
+async def get_vm(
+    context: Context, principal: Principal, reference: str, query: VmReadQuery = _ANY_STATE
+) -> VmView:
+    """Return one VM. Raises Forbidden, NotFound, Unavailable."""
+    if query.latest:
+        await catch_up_with_leader(context)
     state = context.state
     return view_of(state, find_any_vm(context, principal, reference), epoch_of(state))
 

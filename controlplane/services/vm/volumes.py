@@ -82,6 +82,7 @@ class SalvageView(Struct, frozen=True, kw_only=True):
 class VolumeView(Struct, frozen=True, kw_only=True):
     """``vm`` is the VM that has the volume attached, as its disk ``disk``; ``node`` has the files
     of a detached volume. ``outdated``: why it may lack its newest data; empty if it does not.
+    ``encrypted`` is what its headers say; until it has a file, whether that will be encrypted.
     """
 
     id: str
@@ -99,6 +100,7 @@ class VolumeView(Struct, frozen=True, kw_only=True):
     deleting: bool
     salvage: SalvageView | None
     outdated: str = ""
+    encrypted: bool = False
 
 
 class VolumeDeletionView(Struct, frozen=True, kw_only=True):
@@ -232,6 +234,7 @@ def _check_new(state: ClusterState, tenant: str, new: NewVolume) -> None:
 def _view(context: Context, versioned: Versioned[Volume]) -> VolumeView:
     state, volume = context.state, versioned.record
     vm = None if volume.vm is None else state.vms.get(volume.vm)
+    has_file = volume.files or (vm is not None and vm.record.status.has_run)
     return view_from(
         VolumeView,
         volume,
@@ -239,6 +242,7 @@ def _view(context: Context, versioned: Versioned[Volume]) -> VolumeView:
         vm_name=None if vm is None else vm.record.name,
         salvage=None if volume.salvage is None else _salvage_view(state, volume.salvage),
         outdated=volume.outdated,
+        encrypted=volume.is_encrypted or bool(volume.key and not has_file),
     )
 
 

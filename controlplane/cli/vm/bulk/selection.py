@@ -39,7 +39,7 @@ selection_options = combined(
         callback=once_each,
         help="Instead of names: all VMs with this label. Shows the plan, and asks.",
     ),
-    click.option("--yes", is_flag=True, help="With --label: do not ask for confirmation."),
+    click.option("--yes", is_flag=True, help="Do not ask to confirm a plan, as with --label."),
 )
 vms_argument = click.argument("vms", metavar="[VM]...", nargs=-1)
 

@@ -219,15 +219,6 @@ export interface Answers {
   "GET /standbys/{}": StandbyView;
   "DELETE /standbys/{}": StandbyView;
   "PATCH /standbys/{}": StandbyView;
-  "GET /import-sources": ImportSourceList;
-  "POST /import-sources": ImportSourceView;
-  "GET /import-sources/{}": ImportSourceView;
-  "DELETE /import-sources/{}": ImportSourceView;
-  "PATCH /import-sources/{}": ImportSourceView;
-  "GET /imports": ImportList;
-  "POST /imports": OperationView | ImportPlanView;
-  "GET /imports/{}": ImportView;
-  "DELETE /imports/{}": ImportView;
   "GET /price-lists": PriceListList;
   "POST /price-lists": PriceListView;
   "GET /price-lists/{}": PriceListView;
@@ -277,6 +268,15 @@ export interface Answers {
   "GET /clouds/{}": CloudView;
   "DELETE /clouds/{}": CloudView;
   "PATCH /clouds/{}": CloudView | CloudPlan;
+  "GET /import-sources": ImportSourceList;
+  "POST /import-sources": ImportSourceView;
+  "GET /import-sources/{}": ImportSourceView;
+  "DELETE /import-sources/{}": ImportSourceView;
+  "PATCH /import-sources/{}": ImportSourceView;
+  "GET /imports": ImportList;
+  "POST /imports": OperationView | ImportPlanView;
+  "GET /imports/{}": ImportView;
+  "DELETE /imports/{}": ImportView;
   "GET /admission-rules": AdmissionRuleList;
   "POST /admission-rules": AdmissionRuleView;
   "GET /admission-rules/{}": AdmissionRuleView;
@@ -328,11 +328,6 @@ export interface Answers {
   "GET /vms/{}/standby": VmCopiesView;
   "GET /vms/{}/node-loss": VmNodeLossView;
   "POST /vms/{}/actions/start-from-standby": OperationView | PlanView;
-  "POST /import-sources/actions/probe": HostKeyView;
-  "GET /import-sources/{}/vms": SourceVmList;
-  "POST /imports/{}/actions/start": OperationView | ImportPlanView;
-  "POST /imports/{}/actions/back": OperationView | ImportPlanView;
-  "POST /imports/{}/actions/confirm-off": ImportView;
   "GET /costs": CostsView;
   "GET /forecasts": ForecastsView;
   "GET /capacity/loss": LossPreview;
@@ -395,6 +390,14 @@ export interface Answers {
   "GET /clouds/{}/resources": CloudResourceList;
   "POST /clouds/{}/actions/adopt": OperationView;
   "GET /vms/{}/cloud-price": CloudPriceView;
+  "POST /import-sources/actions/probe": HostKeyView;
+  "GET /import-sources/{}/vms": SourceVmList;
+  "POST /imports/{}/actions/start": OperationView | ImportPlanView;
+  "POST /imports/{}/actions/back": OperationView | ImportPlanView;
+  "POST /imports/{}/actions/confirm-off": ImportView;
+  "POST /backups/{}/actions/restore-to-cloud": OperationView | CloudMovePlan;
+  "POST /vms/{}/actions/migrate-to-cloud": OperationView | CloudMovePlan;
+  "POST /vms/{}/actions/migrate-back": OperationView | CloudReturnPlan;
   "GET /violations": ViolationList;
   "POST /admission-rules/actions/check": ViolationList;
   "POST /admission-rules/{}/actions/exempt": AdmissionRuleView;
@@ -429,6 +432,12 @@ export interface Answers {
   "POST /watchdogs/actions/disable": WatchdogsChanged;
   "POST /watchdogs/actions/pause": WatchdogsChanged;
   "POST /watchdogs/actions/resume": WatchdogsChanged;
+  "GET /tenants/{}/key": TenantKeyView;
+  "POST /tenants/{}/key": TenantKeyView;
+  "PATCH /tenants/{}/key": TenantKeyView;
+  "POST /tenants/{}/key/actions/destroy": TenantKeyView | DestructionPlan;
+  "POST /tenants/{}/key/actions/restore": TenantKeyView;
+  "POST /vms/{}/actions/encrypt": OperationView | PlanView;
   "POST /maintenance-runs/{}/actions/cancel": MaintenanceRunView;
   "POST /maintenance-runs/{}/actions/resume": MaintenanceRunView;
   "POST /maintenance-runs/{}/actions/renew": MaintenanceRunView;
@@ -519,9 +528,6 @@ export interface Bodies {
   "PATCH /backup-plans/{}": BackupPlanPatchInput;
   "POST /standbys": NewStandbyInput;
   "PATCH /standbys/{}": StandbyPatchInput;
-  "POST /import-sources": NewImportSourceInput;
-  "PATCH /import-sources/{}": ImportSourcePatchInput;
-  "POST /imports": NewImportInput;
   "POST /price-lists": NewPriceListInput;
   "POST /identity-providers": NewProviderInput;
   "PATCH /identity-providers/{}": ProviderPatchInput;
@@ -541,6 +547,9 @@ export interface Bodies {
   "PATCH /cells/{}": CellPatchInput;
   "POST /clouds": NewCloudInput;
   "PATCH /clouds/{}": CloudPatchInput;
+  "POST /import-sources": NewImportSourceInput;
+  "PATCH /import-sources/{}": ImportSourcePatchInput;
+  "POST /imports": NewImportInput;
   "POST /admission-rules": NewAdmissionRuleInput;
   "PATCH /admission-rules/{}": AdmissionRulePatchInput;
   "POST /event-rules": NewEventRuleInput;
@@ -561,9 +570,6 @@ export interface Bodies {
   "POST /backups/{}/actions/restore": RestoreOrderInput;
   "POST /backups/{}/actions/verify": VerifyOrderInput;
   "POST /vms/{}/actions/start-from-standby": StandbyStartOrderInput;
-  "POST /import-sources/actions/probe": PlaceOfSourceInput;
-  "POST /imports/{}/actions/start": ImportStartInput;
-  "POST /imports/{}/actions/back": ImportBackInput;
   "POST /rebalances": NewRebalanceInput;
   "POST /recommendations/{}/actions/apply": ApplyOrderInput;
   "POST /recommendations/{}/actions/dismiss": DismissOrderInput;
@@ -587,6 +593,12 @@ export interface Bodies {
   "POST /federation/actions/confirm-ca": TrustedCasInput;
   "POST /federation/vms": VmOrderInput;
   "POST /clouds/{}/actions/adopt": AdoptInstanceOrderInput;
+  "POST /import-sources/actions/probe": PlaceOfSourceInput;
+  "POST /imports/{}/actions/start": ImportStartInput;
+  "POST /imports/{}/actions/back": ImportBackInput;
+  "POST /backups/{}/actions/restore-to-cloud": CloudRestoreOrderInput;
+  "POST /vms/{}/actions/migrate-to-cloud": CloudMigrationOrderInput;
+  "POST /vms/{}/actions/migrate-back": CloudReturnOrderInput;
   "POST /admission-rules/actions/check": RuleCheckInput;
   "POST /admission-rules/{}/actions/exempt": NewExemptionInput;
   "POST /deleted-vms/{}/actions/undelete": VmUndeleteOrderInput;
@@ -606,6 +618,10 @@ export interface Bodies {
   "POST /watchdogs/actions/disable": WatchdogSelectionInput;
   "POST /watchdogs/actions/pause": WatchdogPauseOrderInput;
   "POST /watchdogs/actions/resume": WatchdogSelectionInput;
+  "POST /tenants/{}/key": KeyRequestInput;
+  "PATCH /tenants/{}/key": KeyRequestInput;
+  "POST /tenants/{}/key/actions/destroy": DestructionOrderInput;
+  "POST /vms/{}/actions/encrypt": EncryptionOrderInput;
   "POST /maintenance-runs/{}/actions/resume": RunResumptionInput;
   "POST /maintenance-runs/{}/actions/renew": LeaseRenewalInput;
   "POST /maintenance-runs/{}/actions/report": StepReportInput;
@@ -855,6 +871,14 @@ export interface AppliedView {
 /** `deadline_s`: an idle VM is stopped if its guest has not shut down after this time. */
 export interface ApplyOrderInput {
   deadline_s?: number;
+}
+
+/** A `snapshot` or an `image` that a VM was created from, with its monthly price. */
+export interface ArtifactView {
+  kind: string;
+  id: string;
+  size_gib: number;
+  price: string | null;
 }
 
 /**
@@ -1705,6 +1729,14 @@ export interface ChoicesInput {
   groups?: string[] | null;
 }
 
+/** `kind` is `vm`, `standby`, `volume`, `deleted-vm` or `deleted-volume`. */
+export interface ClearData {
+  kind: string;
+  id: string;
+  name: string;
+  disks: string[];
+}
+
 /**
  * The leader doubts its clock, so automation stops and deletes nothing. `ahead_s` is negative
  * for a clock that is behind. `since` is by that clock.
@@ -1805,6 +1837,39 @@ export interface CloudList {
 }
 
 /**
+ * Moves a VM to `cloud`, through a backup in `target`. `flavor` and `networks` are names that
+ * the cloud maps; by default the VM's own. The guest is powered off if it has not shut down
+ * after `shutdown_timeout_s`. `allow_clear` confirms that encrypted disks leave the protection
+ * of the tenant's key.
+ */
+export interface CloudMigrationOrderInput {
+  cloud: string;
+  flavor?: string | null;
+  networks?: string[] | null;
+  allow_clear?: boolean;
+  target?: string | null;
+  shutdown_timeout_s?: number;
+}
+
+/**
+ * The VM `name` would be an instance of `type` at `cloud`. Up to `size_gib` are uploaded, in
+ * about `upload_s`. `original_name` is the name that a migrated VM keeps here. `guest_changes`
+ * say what the guest finds changed.
+ */
+export interface CloudMovePlan {
+  name: string;
+  cloud: string;
+  type: string;
+  networks: string[];
+  size_gib: number;
+  upload_s: number;
+  price: CloudPriceView;
+  original_name: string | null;
+  guest_changes: string[];
+  notes: string[];
+}
+
+/**
  * A new VM at one cloud, as an instance of `type`; `reasons` say why it cannot be created there.
  * `chosen`: the request names this cloud. `available` is the part of the tenant's monthly
  * `limit` that its other VMs there leave.
@@ -1849,6 +1914,7 @@ export interface CloudPlan {
 /**
  * What a VM at a cloud costs in the whole of this `month`, without traffic and taxes, if it is
  * always `running` or `stopped`. Null is unknown: `unpriced` names what has no price.
+ * `artifacts` are billed besides.
  */
 export interface CloudPriceView {
   month: string;
@@ -1856,6 +1922,7 @@ export interface CloudPriceView {
   running: string | null;
   stopped: string | null;
   unpriced: string[];
+  artifacts: ArtifactView[];
 }
 
 /** Everything in a cloud's account and region. `unlisted` says why a kind is missing. */
@@ -1885,6 +1952,33 @@ export interface CloudResourceView {
   vm_name: string | null;
   orphan: boolean;
   refusal: string;
+}
+
+/**
+ * Creates the VM `name` at `cloud`, with a NIC in each of the `networks`. `flavor` and
+ * `networks` are names that the cloud maps; omitted fields are as in the backup. `allow_clear`
+ * confirms that encrypted disks leave the protection of the tenant's key.
+ */
+export interface CloudRestoreOrderInput {
+  cloud: string;
+  flavor?: string | null;
+  networks?: string[] | null;
+  allow_clear?: boolean;
+  name?: string | null;
+}
+
+/** `confirm_off` states that no instance of the VM runs, where the provider cannot show it. */
+export interface CloudReturnOrderInput {
+  confirm_off?: boolean;
+}
+
+/** The VM with the id `original` would be freed as `name`, and started if `starts`. */
+export interface CloudReturnPlan {
+  original: string;
+  name: string;
+  cloud: string;
+  starts: boolean;
+  notes: string[];
 }
 
 /**
@@ -2332,6 +2426,20 @@ export interface DeliveryView {
   warnings: string[];
 }
 
+/** `confirm` is the tenant's name; a dry run needs none. */
+export interface DestructionOrderInput {
+  confirm?: string;
+}
+
+/** The key would be destroyed at `destroy_at`, unless there are `blockers`. */
+export interface DestructionPlan {
+  id: string;
+  tenant_name: string;
+  destroy_at: string;
+  blockers: string[];
+  stays_readable: string[];
+}
+
 /**
  * `count`: the devices of this name that VMs can use, whether in use or not. `faults` explain
  * why each remaining device is unusable.
@@ -2430,6 +2538,7 @@ export interface DiskMoveJournal {
   change: number;
   copies: string[];
   mib_per_s: number;
+  key: string;
 }
 
 /** `pool`: another pool on the VM's node. `mib_per_s` limits the copy rate; 0 for no limit. */
@@ -2568,6 +2677,11 @@ export interface DrilledVm {
 /** `image`: the image to eject; by default all of them. */
 export interface EjectCdOrderInput {
   image?: string | null;
+}
+
+/** `mib_per_s` limits the copy rate; 0 for no limit. */
+export interface EncryptionOrderInput {
+  mib_per_s?: number;
 }
 
 /**
@@ -2723,9 +2837,13 @@ export interface ExpiryView {
   expired_at: string | null;
 }
 
-/** `disks`: the names of the disks to export; by default all. */
+/**
+ * `disks`: the names of the disks to export; by default all. `allow_clear` confirms that a VM's
+ * encrypted disks are exported in clear.
+ */
 export interface ExportOrderInput {
   disks?: string[];
+  allow_clear?: boolean;
 }
 
 /** The VM as an export describes it. `left_behind` lists what the export lacks. */
@@ -3267,6 +3385,8 @@ export interface GlobalVmRow {
   vm_group: string | null;
   cloud: string | null;
   cloud_as_of: string | null;
+  cloud_held: boolean;
+  moved_to: string | null;
   links_down: number;
   networks: string[] | null;
   network_keys: string[] | null;
@@ -3619,6 +3739,7 @@ export interface ImageCaptureOrderInput {
   clean?: boolean;
   replace?: boolean;
   share_identity?: boolean;
+  allow_clear?: boolean;
   disk?: string | null;
 }
 
@@ -3764,7 +3885,7 @@ export interface ImportSourcePatchInput {
 
 /**
  * `authorized_line` must be in `authorized_keys` of the user in `url`, until the last import has
- * ended. `imports` is the number of imports.
+ * ended. `imports` is the number of imports. For a `cloud`, the `kind` is `unknown`.
  */
 export interface ImportSourceView {
   id: string;
@@ -3780,6 +3901,7 @@ export interface ImportSourceView {
   networks: Record<string, string>;
   pool: string;
   imports: number;
+  cloud: string | null;
 }
 
 /**
@@ -4056,6 +4178,30 @@ export interface KeepPatchInput {
  * the last rotation for the rest of its day, or NONE.
  */
 export type KeptSecretInput = "earlier" | "none" | "present";
+
+/**
+ * `kms` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's key. It
+ * needs a `token`. `kms_ca` is the CA of its certificate, as PEM. In a change, a field that is
+ * left out keeps its value, and the key is wrapped again with the transit key's latest version.
+ */
+export interface KeyRequestInput {
+  kms?: string | null;
+  kms_ca?: string | null;
+  token?: string | null;
+}
+
+/**
+ * `reason` is why its `state` is not `ok`, which it has been `since` then. `holds_starts`: the
+ * leader does not have the key, so the tenant's encrypted VMs cannot start.
+ */
+export interface KeyServerView {
+  url: string;
+  ca: string;
+  state: ServerState;
+  reason: string;
+  since: string | null;
+  holds_starts: boolean;
+}
 
 /**
  * The memory that kernel samepage merging saves on a node; placement does not count on it.
@@ -4700,6 +4846,12 @@ export interface MovedFile {
   image: string | null;
 }
 
+/** The VM is held, because it moves or has moved to `cloud`, as the VM with the id `vm`. */
+export interface MovedView {
+  cloud: string;
+  vm: string | null;
+}
+
 /**
  * A user or tenant of the hub whose name the cell has too; `becomes` is its name there.
  * `shared`: the cell has declared its tenant the same as the hub's.
@@ -5021,13 +5173,13 @@ export interface NewImportInput {
 /**
  * `host_key` is the expected SSH host key, or certificate; `actions/probe` reads it. `networks`
  * maps source networks to cluster networks; `pool` is the storage pool for disks. vSphere needs
- * the `password` of the URL's user, which is stored encrypted.
+ * the `password` of the URL's user, which is stored encrypted. A cloud has neither.
  */
 export interface NewImportSourceInput {
   url: string;
   target?: string | null;
   name: string;
-  host_key: string;
+  host_key?: string;
   password?: string | null;
   networks?: Record<string, string | null>;
   pool?: string;
@@ -7289,12 +7441,16 @@ export interface RestoreView {
   expiring: string[];
 }
 
-/** A disk to create from a backup: `disk` is its name there, `file` the new volume's. */
+/**
+ * A disk to create from a backup: `disk` is its name there, `file` the new volume's. That volume
+ * is encrypted with `key`, if there is one.
+ */
 export interface RestoredDisk {
   disk: string;
   pool: string;
   file: string;
   size_gib: number;
+  key: string;
 }
 
 /** An earlier state, which a reset can bring back. */
@@ -7828,6 +7984,9 @@ export interface SeriesView {
   since: string | null;
   peaks: Record<string, number[]>;
 }
+
+/** `unreachable`: it gave no answer about the key. `refused`: it answered with a no. */
+export type ServerState = "ok" | "refused" | "unknown" | "unreachable";
 
 export interface ServiceAccountList {
   items: ServiceAccountView[];
@@ -8449,6 +8608,7 @@ export interface TemplateCaptureOrderInput {
   clean?: boolean;
   replace?: boolean;
   share_identity?: boolean;
+  allow_clear?: boolean;
   description?: string;
 }
 
@@ -8468,6 +8628,32 @@ export interface TemplateView {
   labels: Record<string, string>;
   flavor: string | null;
   spec: SpecParts;
+}
+
+/**
+ * A tenant's key, without its secret. `backed_up`: the control plane's last backup has it. It is
+ * destroyed at `destroy_at`, unless it `awaits_confirmation` after a restore of the control
+ * plane; `stays_readable` then lists what that does not erase. `running_vms` have the key in
+ * their QEMU. `in_clear` is the tenant's data that is not encrypted. Both are cut at 200. The
+ * key does not apply in the tenant's `other_cells` of a federation: each needs its own.
+ */
+export interface TenantKeyView {
+  id: string;
+  tenant: string;
+  tenant_name: string;
+  created_at: string;
+  updated_at: string;
+  kms: KeyServerView | null;
+  backed_up: boolean;
+  destroy_at: string | null;
+  awaits_confirmation: boolean;
+  stays_readable: string[];
+  encrypted_vms: number;
+  encrypted_volumes: number;
+  running_vms: string[];
+  in_clear: ClearData[];
+  in_clear_total: number;
+  other_cells: string[];
 }
 
 export interface TenantList {
@@ -8531,8 +8717,8 @@ export interface TenantRole {
 
 /**
  * `usage` has a number for each field of `quota`. `cells`: the other cells in which a hub's
- * tenant counts. `from_hub`: in a member, it is one. In the dry run of a deletion, `notes` name
- * the deleted VMs that it affects.
+ * tenant counts. `from_hub`: in a member, it is one. `has_key`: its new disks are encrypted. In
+ * the dry run of a deletion, `notes` name the deleted VMs and the key that it affects.
  */
 export interface TenantView {
   id: string;
@@ -8547,6 +8733,7 @@ export interface TenantView {
   cells: string[];
   from_hub: boolean;
   share_memory: boolean;
+  has_key: boolean;
   notes: string[];
 }
 
@@ -8971,7 +9158,8 @@ export interface ViolationView {
 /**
  * A VM's instance at the cloud `name`; `instance` is null until its creation is confirmed.
  * `as_of` is set while the provider does not answer: the VM is shown as it was then.
- * `stop_loses` says what a stop would destroy; such a VM cannot be stopped.
+ * `stop_loses` says what a stop would destroy; such a VM cannot be stopped. `original` is the id
+ * of the VM that has moved here; `held`: that was freed again, so this one cannot start.
  */
 export interface VmCloudView {
   name: string;
@@ -8983,6 +9171,8 @@ export interface VmCloudView {
   public_addresses: string[];
   stop_loses: string;
   as_of: string | null;
+  original: string | null;
+  held: boolean;
 }
 
 /**
@@ -9178,12 +9368,13 @@ export interface VmRelations {
  * failure. `migration` is the id of the operation that migrates it. `adoption` is `managed` or
  * `watched` for an adopted VM. `started_at` is when a running VM was started or adopted; a live
  * migration does not change it. `cloud` is the name of the VM's cloud, and `cloud_as_of` is set
- * while that does not answer. `links_down` counts its disconnected NICs. `networks`, `pools` and
- * `security_groups` name those of its NICs and disks. As a tenant's overlay network may have the
- * name of another network, `network_keys` has the id of each overlay network, and the name of
- * each other one. `image` is the name of the first disk's image. `os` is a word such as
- * `windows`, `debian` or `container`, from the spec or the image's name; empty if they do not
- * tell. All of these are null in a cell of release 0.7.
+ * while that does not answer. `links_down` counts its disconnected NICs. `moved_to` is the cloud
+ * that a held original has moved to. `networks`, `pools` and `security_groups` name those of its
+ * NICs and disks. As a tenant's overlay network may have the name of another network,
+ * `network_keys` has the id of each overlay network, and the name of each other one. `image` is
+ * the name of the first disk's image. `os` is a word such as `windows`, `debian` or `container`,
+ * from the spec or the image's name; empty if they do not tell. All of these are null in a cell
+ * of release 0.7.
  */
 export interface VmRow {
   id: string;
@@ -9215,6 +9406,8 @@ export interface VmRow {
   vm_group: string | null;
   cloud: string | null;
   cloud_as_of: string | null;
+  cloud_held: boolean;
+  moved_to: string | null;
   links_down: number;
   networks: string[] | null;
   network_keys: string[] | null;
@@ -9296,7 +9489,7 @@ export interface VmSpec {
  * behind by such starts. `secure_boot` is `on`, `off` or `unknown`, judged by its UEFI
  * variables; empty unless its spec has Secure Boot. `program` is that of a container VM; during
  * a restart, the last one that has ended. `growth_limits` are the maximum sizes that its guest
- * was started with.
+ * was started with. `encrypted_disks` are those whose headers say so.
  */
 export interface VmStatusView {
   phase: VmPhase;
@@ -9321,6 +9514,7 @@ export interface VmStatusView {
   secure_boot: string;
   program: ProgramStatus | null;
   growth_limits: GrowthLimits | null;
+  encrypted_disks: string[];
 }
 
 /** `name`: a new one, if its own has been taken since. `expiry`: by default it has none. */
@@ -9330,14 +9524,15 @@ export interface VmUndeleteOrderInput {
 }
 
 /**
- * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain.
- * `next_size` is the size that it gets at its next start, if a resize is pending, and
- * `next_image` the name of the container image that it gets then. `vm_group` is the name of the
- * VM group that it is a member of. Of the spec of a VM at a `cloud`, only the size and the power
- * apply, both as the provider reports them. `live_change` is the id of the operation that is
- * changing its running guest. The answer to a request that has begun one has it even if it has
- * already ended. `peer_migration` is set while it migrates between clusters, and for the stopped
- * VM that stays behind.
+ * A VM. `flavor` is the name of its flavor, `domain_name` that of its libvirt domain. `uuid` is
+ * the system UUID that its guest reads from SMBIOS; null at a cloud. `next_size` is the size
+ * that it gets at its next start, if a resize is pending, and `next_image` the name of the
+ * container image that it gets then. `vm_group` is the name of the VM group that it is a member
+ * of. Of the spec of a VM at a `cloud`, only the size and the power apply, both as the provider
+ * reports them. `live_change` is the id of the operation that is changing its running guest. The
+ * answer to a request that has begun one has it even if it has already ended. `peer_migration`
+ * is set while it migrates between clusters, and for the stopped VM that stays behind. `moved`
+ * is set for the original of a VM at a cloud.
  */
 export interface VmView {
   id: string;
@@ -9351,6 +9546,7 @@ export interface VmView {
   protected: boolean;
   adoption: Adoption | null;
   domain_name: string;
+  uuid: string | null;
   flavor: string | null;
   next_size: NextSize | null;
   next_image: string | null;
@@ -9359,6 +9555,7 @@ export interface VmView {
   cloud: VmCloudView | null;
   live_change: string | null;
   peer_migration: PeerMigrationView | null;
+  moved: MovedView | null;
   spec: VmSpec;
   status: VmStatusView;
 }
@@ -9395,6 +9592,7 @@ export interface VolumeRecoveryInput {
 /**
  * `vm` is the VM that has the volume attached, as its disk `disk`; `node` has the files of a
  * detached volume. `outdated`: why it may lack its newest data; empty if it does not.
+ * `encrypted` is what its headers say; until it has a file, whether that will be encrypted.
  */
 export interface VolumeView {
   id: string;
@@ -9412,6 +9610,7 @@ export interface VolumeView {
   deleting: boolean;
   salvage: SalvageView | null;
   outdated: string;
+  encrypted: boolean;
 }
 
 /** `fits_after` is computed for at most the first five VMs, each independently. */

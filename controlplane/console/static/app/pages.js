@@ -208,7 +208,12 @@ const GROUPS = {
           "identity-providers:read",
           "sso,single sign-on,ldap,oidc,active directory,ad,realms",
         ],
-        ["tenants", "Tenants", "tenants:read", "quotas,members,budgets,resource pools"],
+        [
+          "tenants",
+          "Tenants",
+          "tenants:read",
+          "quotas,members,budgets,resource pools,encryption,kms",
+        ],
       ],
     }),
     entry("/cells", "Federation", "network", "x", "cells:read", "federation", {

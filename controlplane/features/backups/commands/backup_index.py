@@ -14,6 +14,7 @@ from controlplane.features.backups.anomaly import accepted, judged, unheld_ids
 from shared.derived.backup_coverage import is_outlier, open_outliers
 from shared.errors import NotFound, StateConflict
 from shared.journals.backups import BrowseJournal, RestoreJournal, VerifyJournal
+from shared.journals.cloud_moves import CloudMoveJournal
 from shared.journals.exports import ExportJournal
 from shared.model import Operation, Problem, Vm
 from shared.records.backups import (
@@ -28,7 +29,7 @@ from shared.records.backups import (
 from shared.text.units import MIB
 
 # The journals of operations that may read a backup, which must not be deleted meanwhile.
-ReadingJournal = RestoreJournal | VerifyJournal | ExportJournal | BrowseJournal
+ReadingJournal = RestoreJournal | VerifyJournal | ExportJournal | BrowseJournal | CloudMoveJournal
 
 
 class Source(Struct, frozen=True, kw_only=True):

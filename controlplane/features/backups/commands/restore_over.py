@@ -84,6 +84,7 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
                 pool=disk.pool,
                 file=next_file(vm.id, disk, change),
                 size_gib=self.sizes_gib[disk.name],
+                key=vm.disks.key_of(disk.name),
             )
             for disk in vm.spec.disks
             if disk.name in self.sizes_gib

@@ -17,6 +17,7 @@ from msgspec.structs import replace
 from controlplane.commands.admission_rules import VmChange
 from controlplane.commands.network.vm_allocation import cdrom_of
 from controlplane.commands.operations import put_vm
+from controlplane.commands.resources.disk_keys import key_for_new_disk
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.resources.volumes import DeleteVolume
 from controlplane.commands.sagas import Effect, new_saga, open_saga
@@ -114,6 +115,7 @@ class RestoreAsVm(Struct, frozen=True, kw_only=True, tag="restore_as_vm"):
                 pool=disk.pool,
                 file=first_file(vm.id, disk),
                 size_gib=disk.size_gib,
+                key=vm.disks.key_of(disk.name),
             )
             for disk in vm.spec.disks
         )
@@ -171,10 +173,15 @@ class RestoreDisk(Struct, frozen=True, kw_only=True, tag="restore_disk"):
             size_gib=self.size_gib,
             pool=self.pool,
             node=node,
+            key=key_for_new_disk(transaction, series.tenant),
         )
         volume_id = make_named(transaction, volume, self.by)
         restored = RestoredDisk(
-            disk=self.disk, pool=self.pool, file=f"{volume_id}.qcow2", size_gib=self.size_gib
+            disk=self.disk,
+            pool=self.pool,
+            file=f"{volume_id}.qcow2",
+            size_gib=self.size_gib,
+            key=volume.key,
         )
         journal = new_journal(series, backup, (restored,), self.course, node=node)
         journal = replace(journal, attach_to=self.attach_to)
@@ -294,6 +301,7 @@ def release_volume(transaction: Transaction, operation: Operation) -> Operation:
     volume, journal = _there(transaction, Volume, operation.target), journal_of(operation)
     (disk,) = journal.disks
     whole = replace(volume, restore="", node=journal.node, files=(disk.file,))
+    whole = replace(whole, is_encrypted=bool(disk.key))
     transaction.put(replace(whole, updated_at=transaction.now))
     transaction.event(
         "volume.restored",

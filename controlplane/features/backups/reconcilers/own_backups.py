@@ -23,7 +23,7 @@ from msgspec import Struct
 
 from controlplane.commands.guard.holds import Hold, HoldCause
 from controlplane.features.backups.commands.own_backups import RecordOwnBackup
-from controlplane.features.backups.record_changes import calls_for_backup
+from controlplane.features.backups.record_changes import calls_for_backup, is_revocation
 from controlplane.reconcilers.loop import run_periodically
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.cluster.backup_targets import targets_of_plans
@@ -32,6 +32,7 @@ from shared.messages.vault import CALL_BYTES_MAX, FileRetention, KeepFile
 from shared.model import Record
 from shared.records.backups import BackupTarget, Vault
 from shared.records.cluster import Cluster
+from shared.records.encryption.tenant_keys import TenantKey
 
 log = logging.getLogger("controlplane.reconcilers.backup.own_backups")
 
@@ -44,6 +45,9 @@ INTERVAL_S = 12 * 60
 # The least interval, as a multiple of the time that it took to make the last backup: 100 for 1 %
 # of the leader's time, and a quarter more for sending it.
 INTERVAL_FACTOR = 125
+# Revocations come in series, so this many backups in a row do not wait for the interval. Then one
+# in each interval does not: any user can create and delete API keys all day.
+REVOCATION_BURST = 3
 # For so long, a new or adopted target keeps the files of the cluster that used it before.
 ADOPTED_FOR = timedelta(days=DAYS_RETAINED)
 CONTROL_PLANE, KEYS = "control-plane", "keys"
@@ -79,6 +83,11 @@ class BackUpControlPlane:
         self._current: set[str] = set()
         self._daily_again_s: dict[str, float] = {}
         self._next_s: float | None = None
+        # Disks would be lost with it, so it does not wait for the interval.
+        self._has_new_key = False
+        self._has_revocation = False
+        # From then on, a revocation does not wait for the interval.
+        self._revocation_s = -math.inf
 
     async def run(self) -> None:
         """Follow the records and back them up, until cancelled."""
@@ -89,6 +98,8 @@ class BackUpControlPlane:
             self._term.state.unobserve(self.note_change)
 
     def note_change(self, before: Record | None, after: Record | None) -> None:
+        self._has_new_key |= isinstance(after, TenantKey) and _place(before) != _place(after)
+        self._has_revocation |= is_revocation(before, after)
         if self._current and calls_for_backup(before, after):
             self._current.clear()
 
@@ -102,8 +113,15 @@ class BackUpControlPlane:
         daily = {target.id for target in used if self._needs_daily(target, now, began_s)}
         current = self._current - daily
         targets = [target for target in used if target.id not in current]
-        if cluster is None or not targets or not (daily or began_s >= self._next_s):
+        revoked = self._has_revocation and began_s >= self._revocation_s
+        is_due = daily or self._has_new_key or revoked or began_s >= self._next_s
+        if cluster is None or not targets or not is_due:
             return
+        self._has_new_key = self._has_revocation = False
+        if revoked:
+            usual_s = max(INTERVAL_S, *(target.control_plane_interval_s for target in used))
+            earliest_s = began_s - (REVOCATION_BURST - 1) * usual_s
+            self._revocation_s = max(self._revocation_s, earliest_s) + usual_s
         self._daily_again_s |= dict.fromkeys(daily, began_s + RETRY_S)
         # Before the records are read, so that a change during the backup causes another one.
         self._current |= {target.id for target in targets}
@@ -207,3 +225,10 @@ def _wait_s(target: BackupTarget, now: datetime) -> float:
         return 0.0
     passed_s = abs(now - target.control_plane_newest_at).total_seconds()
     return target.control_plane_interval_s - passed_s
+
+
+def _place(key: Record | None) -> str | None:
+    """Return where a tenant's key is unwrapped; empty for the control plane itself."""
+    if not isinstance(key, TenantKey):
+        return None
+    return "" if key.server is None else key.server.url

@@ -16,7 +16,15 @@ from controlplane.state.cluster_state import name_of
 from shared.derived.problems import named
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT
-from shared.records.clouds import CLOUDS_MAX, MAPPINGS_MAX, Cloud, CloudStatus, InstanceType
+from shared.records.clouds import (
+    ARTIFACTS_MAX,
+    CLOUDS_MAX,
+    MAPPINGS_MAX,
+    Cloud,
+    CloudStatus,
+    InstanceType,
+)
+from shared.records.imports import ImportSource
 
 V = TypeVar("V")
 
@@ -30,6 +38,16 @@ def check_writable(cloud: Cloud) -> None:
         raise StateConflict(
             f"cloud {cloud.name} is read-only, as every cloud is after a cluster restore: if no "
             f"other control plane manages it, run novacron cloud set {cloud.name} --read-only off"
+        )
+
+
+def check_transferable(cloud: Cloud) -> None:
+    """Raise StateConflict unless a transfer may create snapshots and images at a cloud."""
+    check_writable(cloud)
+    if len(cloud.artifacts) >= ARTIFACTS_MAX:
+        raise StateConflict(
+            f"cloud {cloud.name} has {ARTIFACTS_MAX} snapshots and images of transfers, the "
+            "maximum: wait for other transfers, or see novacron doctor"
         )
 
 
@@ -125,6 +143,18 @@ class DeleteCloud(Struct, frozen=True, kw_only=True, tag="delete_cloud"):
             raise InUse(
                 f"cloud {cloud.name} still has {named('VMs', names)}: delete them, or release "
                 "them to keep their instances"
+            )
+        sources = transaction.all_of(ImportSource)
+        if source := next((one for one in sources if one.cloud_name == cloud.name), None):
+            raise InUse(
+                f"cloud {cloud.name} is import source {source.name!r}: remove that first (novacron "
+                f"import source rm {source.name})"
+            )
+        if cloud.artifacts and not cloud.read_only:
+            raise InUse(
+                f"cloud {cloud.name} still has {len(cloud.artifacts)} snapshots or images of "
+                "transfers: wait until they are deleted, or leave them at the provider (novacron "
+                f"cloud set {cloud.name} --read-only on)"
             )
         return delete_named(transaction, cloud, self.by)
 

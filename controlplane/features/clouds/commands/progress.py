@@ -26,7 +26,7 @@ from controlplane.features.clouds.billing import (
     while_running,
 )
 from controlplane.features.clouds.commands.clouds import check_writable
-from controlplane.features.clouds.port import TAG, Instance
+from controlplane.features.clouds.commands.holds import note_removal
 from shared.derived.problems import problem
 from shared.derived.states import OperationEvent
 from shared.errors import NotFound
@@ -34,6 +34,7 @@ from shared.model import Operation, Problem, StepState, Vm, VmSpec
 from shared.parts.cloud_instance import CloudInstance, InstanceState
 from shared.parts.restores import NUMBERS_PER_S
 from shared.parts.spec_parts import MEMORY_MIB_MAX, MEMORY_MIB_MIN, VCPUS_MAX
+from shared.providers.port import TAG, Instance
 from shared.records.cloud_init import SealedSeed
 from shared.records.clouds import CREATION_ATTEMPTS_MAX, Cloud, UnconfirmedCreation
 from shared.records.price_lists import PriceList, month_of
@@ -125,6 +126,7 @@ def remove_vm(transaction: Transaction, vm: Vm, event: str, notes: tuple[str, ..
     """Delete a VM's record; its deletion or release succeeds."""
     _keep_cost(transaction, vm)
     _keep_attempts(transaction, vm, is_found=False)
+    note_removal(transaction, vm)
     transaction.event(event, vm.id, _BY, tenant=vm.tenant, name=vm.name)
     end_last_operations(transaction, vm, notes)
     vm_removed(transaction, vm)
@@ -209,6 +211,8 @@ class ObserveInstance(Struct, frozen=True, kw_only=True):
             transaction.event(
                 _EVENTS[instance.state], vm.id, _BY, tenant=vm.tenant, detail=instance.detail
             )
+        if instance.runs_against_hold and not instance_of(before).runs_against_hold:
+            transaction.event("vm.old_guest_runs", vm.id, _BY, tenant=vm.tenant)
         if vm != before:
             put_vm(transaction, vm)
         for operation in transaction.operations_on(vm.id):

@@ -29,6 +29,7 @@ from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.vms import check_name_free
 from controlplane.features.clouds.billing import Billing, Outlook, instance_of
 from controlplane.features.clouds.commands.clouds import check_cloud_level, check_writable
+from controlplane.features.clouds.commands.holds import why_instance_held, with_original
 from controlplane.features.clouds.commands.progress import (
     STEPS,
     TAG_STAYS,
@@ -38,7 +39,6 @@ from controlplane.features.clouds.commands.progress import (
     with_size,
 )
 from controlplane.features.clouds.mapping import Mapped, mapped
-from controlplane.features.clouds.port import TAG, Instance
 from controlplane.features.clouds.tags import adoption_refusal, tag_prefix
 from shared.derived.problems import named, problem
 from shared.derived.states import OperationEvent, VmAction, check_local, vm_phase
@@ -52,6 +52,7 @@ from shared.errors import (
 from shared.model import Operation, OperationStep, Power, StepState, Vm, VmPhase, VmSpec
 from shared.parts.cloud_instance import CloudInstance
 from shared.parts.spec_parts import GuestSpec, HaSpec
+from shared.providers.port import TAG, Instance
 from shared.records.cloud_init import SealedSeed
 from shared.records.clouds import UNCONFIRMED_MAX, VMS_PER_CLOUD_MAX, Cloud
 from shared.records.price_lists import PriceList
@@ -66,13 +67,15 @@ _PHASES = {
 }
 _NOT_IN_A_NAME = re.compile(r"[^a-z0-9.-]+")
 _LABEL = re.compile(r"[a-z0-9]([a-z0-9.-]{0,61}[a-z0-9])?=[A-Za-z0-9._-]{0,63}")
-# Leaves room for a number.
+# Leaves space for a number.
 _NAME_CHARS_MAX = 58
 
 
-def new_vm(transaction: Transaction, cloud: Cloud, tenant: str, name: str, kind: str) -> Vm:
+def new_vm(
+    transaction: Transaction, cloud: Cloud, tenant: str, name: str, kind: str, vm_id: str = ""
+) -> Vm:
     """Return the record of a VM that is still to get its size and its instance."""
-    vm_id = transaction.new_id("vm")
+    vm_id = vm_id or transaction.new_id("vm")
     tag = tag_prefix(transaction.cluster()) + vm_id
     return Vm(
         id=vm_id,
@@ -87,8 +90,10 @@ def new_vm(transaction: Transaction, cloud: Cloud, tenant: str, name: str, kind:
     )
 
 
-def planned_vm(transaction: Transaction, cloud: Cloud, tenant: str, name: str, there: Mapped) -> Vm:
-    vm = new_vm(transaction, cloud, tenant, name, there.type.name)
+def planned_vm(
+    transaction: Transaction, cloud: Cloud, tenant: str, name: str, there: Mapped, vm_id: str = ""
+) -> Vm:
+    vm = new_vm(transaction, cloud, tenant, name, there.type.name, vm_id)
     instance = replace(
         instance_of(vm), launch=there.launch, disks=there.disks, stop_loses=there.type.stop_loses
     )
@@ -102,7 +107,7 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
     Raises StateConflict, ValidationFailed, CloudLimitExceeded.
     """
     check_writable(cloud)
-    others = _with_room(transaction, cloud)
+    others = _vms_below_limit(transaction, cloud)
     if len(cloud.unconfirmed) >= UNCONFIRMED_MAX:
         raise StateConflict(
             f"cloud {cloud.name} has {len(cloud.unconfirmed)} unconfirmed creations: have an "
@@ -130,7 +135,7 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
     return outlook
 
 
-def _with_room(transaction: Transaction, cloud: Cloud) -> list[Vm]:
+def _vms_below_limit(transaction: Transaction, cloud: Cloud) -> list[Vm]:
     """Return a cloud's VMs. Raises StateConflict if it cannot have another one."""
     vms = list(transaction.vms_at(cloud.id))
     if len(vms) >= VMS_PER_CLOUD_MAX:
@@ -138,7 +143,7 @@ def _with_room(transaction: Transaction, cloud: Cloud) -> list[Vm]:
     return vms
 
 
-def _open(transaction: Transaction, kind: str, vm: Vm, by: Author, *notes: str) -> str:
+def open_request(transaction: Transaction, kind: str, vm: Vm, by: Author, *notes: str) -> str:
     """Write a VM with its only open operation."""
     for earlier in transaction.operations_on(vm.id):
         fault = problem("superseded", f"a later request ({kind}) replaced this one")
@@ -187,7 +192,7 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
         transaction.put(replace(self.seed, created_at=transaction.now))
         transaction.event("vm.created", vm.id, self.by, tenant=vm.tenant, name=vm.name)
         note = f"the limit does not fully count {named('VMs', unpriced)}, for lack of prices"
-        return _open(transaction, CREATE, vm, self.by, *([note] if unpriced else []))
+        return open_request(transaction, CREATE, vm, self.by, *([note] if unpriced else []))
 
     def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:
         """Yield the VM with the requested names, which are not stored during an upgrade."""
@@ -211,7 +216,7 @@ class AdoptInstance(Struct, frozen=True, kw_only=True, tag="adopt_instance"):
         cloud, found = transaction.resource(Cloud, self.cloud_id), self.instance
         check_writable(cloud)
         if why := adoption_refusal(
-            found, tag_prefix(transaction.cluster()), _with_room(transaction, cloud)
+            found, tag_prefix(transaction.cluster()), _vms_below_limit(transaction, cloud)
         ):
             raise StateConflict(f"cannot adopt {found.id}: {why}")
         name = next(n for n in _names(found) if transaction.vm_by_name(self.tenant, n) is None)
@@ -224,7 +229,7 @@ class AdoptInstance(Struct, frozen=True, kw_only=True, tag="adopt_instance"):
             labels=dict(itertools.islice(labels, LABELS_MAX)),
             protected=True,
         )
-        return _open(transaction, ADOPT, vm, self.by)
+        return open_request(transaction, ADOPT, with_original(transaction, vm, found), self.by)
 
 
 def _names(instance: Instance) -> Iterator[str]:
@@ -257,9 +262,15 @@ class ActOnCloudVm(Struct, frozen=True, kw_only=True, tag="act_on_cloud_vm"):
             _check_deletable(vm, earlier)
         else:
             _check_power(vm, action, earlier)
+        if action in (VmAction.START, VmAction.REBOOT) and (
+            why := why_instance_held(transaction, vm)
+        ):
+            raise StateConflict(f"cannot {action} {vm.name!r}: {why}")
         transaction.event(f"{kind}_requested", vm.id, self.by, tenant=vm.tenant)
         since = transaction.savepoint()
-        operation_id = _open(transaction, kind, replace(vm, deleting=kind == DELETE), self.by)
+        operation_id = open_request(
+            transaction, kind, replace(vm, deleting=kind == DELETE), self.by
+        )
         if kind == DELETE:
             transaction.add_notes(since, (deletion_outcome(transaction, vm, purge=False)[1],))
         return operation_id
@@ -307,7 +318,7 @@ class ReleaseCloudVm(Struct, frozen=True, kw_only=True, tag="release_cloud_vm"):
         vm = replace(transaction.vm(self.vm_id), deleting=False)
         cloud = transaction.resource(Cloud, instance_of(vm).cloud)
         notes = sent_deletion_notes(transaction.operations_on(vm.id))
-        operation_id = _open(transaction, RELEASE, vm, self.by, *notes)
+        operation_id = open_request(transaction, RELEASE, vm, self.by, *notes)
         if cloud.read_only or not instance_of(vm).id:
             remove_vm(transaction, vm, "vm.released", (TAG_STAYS,))
         return operation_id

@@ -6,8 +6,6 @@ import asyncio
 import math
 from collections.abc import Iterable
 
-from msgspec import Struct
-
 from controlplane.commands.transaction import Command
 from controlplane.features.clouds.billing import instance_of
 from controlplane.features.clouds.commands.progress import (
@@ -16,37 +14,18 @@ from controlplane.features.clouds.commands.progress import (
     is_settled_by,
     observed,
 )
-from controlplane.features.clouds.port import CloudApi, Instance
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.tags import created_for
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
 from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import CloudApi, Instance
 
 # Bounds a poll of a provider that omits many instances.
 LOOKUPS_MAX = 50
 # VMs that are compared before other tasks run: about 2 ms.
 VMS_AT_ONCE = 50
-
-
-class Pace(Struct, frozen=True, kw_only=True):
-    """The waits of a cloud's loop, in seconds.
-
-    ``settle_s``: after a creation without an answer, an instance can still appear for this long.
-    It covers the time to send the request, the call, and a minute at the provider.
-    ``gone_after_s`` is the time between two answers "no such instance" that together prove it;
-    ``new_gone_after_s`` is for an instance that was never seen, which AWS may deny for minutes.
-    """
-
-    poll_s: float = 60.0
-    busy_poll_s: float = 5.0
-    retry_s: float = 1.0
-    retry_max_s: float = 300.0
-    stale_after_s: float = 30.0
-    send_within_s: float = 30.0
-    settle_s: float = 120.0
-    gone_after_s: float = 60.0
-    new_gone_after_s: float = 600.0
 
 
 def now_s() -> float:

@@ -11,14 +11,15 @@ from datetime import datetime, timedelta
 from msgspec.structs import replace
 
 from controlplane.commands.operations import RELEASE
+from controlplane.features.clouds.artifacts import artifacts_of, stray_artifacts
 from controlplane.features.clouds.billing import instance_of
 from controlplane.features.clouds.commands.clouds import NoteCloud
 from controlplane.features.clouds.commands.progress import TAG_STAYS, MarkStale, RemoveCloudVm
-from controlplane.features.clouds.port import CloudApi, Instance, Providers, ResourceType
+from controlplane.features.clouds.pace import Pace
+from controlplane.features.clouds.reconcilers.artifacts import ArtifactCleaner
 from controlplane.features.clouds.reconcilers.inventory import (
     VMS_AT_ONCE,
     Inventory,
-    Pace,
     now_s,
     submit_all,
 )
@@ -37,6 +38,7 @@ from shared.errors import (
     StateConflict,
 )
 from shared.model import Operation, Record, Vm
+from shared.providers.port import CloudApi, Instance, Providers
 from shared.records.clouds import Cloud, CloudStatus
 from shared.runtime.retry import backoff_delay
 
@@ -60,6 +62,9 @@ async def run_clouds(term: TermParts) -> None:
                 loops[after.id].note_change(before, after)
         elif loops and type(after) is Vm and after.cloud and after.cloud.cloud in loops:
             loops[after.cloud.cloud].wake.set()  # Each request writes its VM.
+        elif after is None and type(before) is Operation and before.saga is not None:
+            for loop in loops.values():
+                loop.note_end(before)
 
     term.state.observe(wake)
     try:
@@ -85,8 +90,10 @@ class CloudLoop:
         self._cloud_id = cloud_id
         self._pace = term.ports[Pace]
         self._inventory = Inventory(term, cloud_id, self._pace)
+        self._cleaner = ArtifactCleaner(term, cloud_id, self._pace.new_gone_after_s)
         self.wake = asyncio.Event()
         self._failures = 0
+        self._has_garbage = False
         self._failing_since_s = math.inf
         self._retry_at_s = self._poll_at_s = self._audit_at_s = -math.inf
         self._listed_at: datetime | None = None
@@ -96,6 +103,12 @@ class CloudLoop:
     def note_change(self, before: Cloud, after: Cloud) -> None:
         if (before.secret, before.read_only) != (after.secret, after.read_only):
             self._retry_at_s = self._poll_at_s = -math.inf
+            self.wake.set()
+
+    def note_end(self, operation: Operation) -> None:
+        cloud = self._term.state.find(Cloud, self._cloud_id)
+        if cloud is not None and artifacts_of(cloud, operation.id):
+            self._has_garbage = True
             self.wake.set()
 
     async def run(self) -> None:
@@ -121,7 +134,7 @@ class CloudLoop:
         if now_s() >= self._retry_at_s:
             try:
                 api = self._api(cloud)
-                if self._failures or now_s() >= self._poll_at_s:
+                if self._failures or self._has_garbage or now_s() >= self._poll_at_s:
                     await self._poll(api)
                 await self._advance(cloud, api)
             except (CloudUnreachable, CloudRefused) as error:
@@ -143,7 +156,9 @@ class CloudLoop:
         return sorted(((op, vm) for op, vm in found if op), key=lambda pair: pair[0].id)
 
     async def _poll(self, api: CloudApi) -> None:
+        self._has_garbage = False
         instances = await self._inventory.poll(api)
+        await self._cleaner.clean(api, instances)
         self._listed_at = now = self._term.clock.now()
         is_busy = bool(self._operations())
         self._poll_at_s = now_s() + (self._pace.busy_poll_s if is_busy else self._pace.poll_s)
@@ -168,8 +183,10 @@ class CloudLoop:
         except (CloudUnreachable, CloudRefused):
             return status  # Instances can still be managed, and the last findings stay.
         found = [*orphans(prefix, vms, instances, resources.items)]
-        if ResourceType.DISK in resources.unlisted:
-            found += [orphan for orphan in status.orphans if orphan.kind == ResourceType.DISK.value]
+        if (cloud := state.find(Cloud, self._cloud_id)) is not None:
+            found += stray_artifacts(state, cloud, prefix, instances, resources.items)
+        unlisted = {kind.value for kind in resources.unlisted}
+        found += [orphan for orphan in status.orphans if orphan.kind in unlisted]
         return replace(status, orphans=tuple(sorted(found, key=lambda o: o.id)[:ORPHANS_MAX]))
 
     async def _advance(self, cloud: Cloud, api: CloudApi) -> None:

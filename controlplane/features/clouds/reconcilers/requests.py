@@ -21,7 +21,18 @@ from controlplane.features.clouds.commands.progress import (
     RequestAccepted,
     RequestUnsent,
 )
-from controlplane.features.clouds.port import (
+from controlplane.features.clouds.pace import Pace
+from controlplane.features.clouds.reconcilers.inventory import Inventory
+from controlplane.features.clouds.services.vms import stay_notes, staying_disks
+from controlplane.features.clouds.user_data import user_data_of
+from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.problems import problem, problem_of
+from shared.errors import CloudNotAsked, CloudRefused, Overloaded
+from shared.model import Operation, StepState, Vm
+from shared.parts.cloud_instance import InstanceState
+from shared.providers.accounts import USER_DATA_MAX
+from shared.providers.port import (
+    LOCK_TAG,
     TAG,
     CloudApi,
     Instance,
@@ -30,15 +41,6 @@ from controlplane.features.clouds.port import (
     Resource,
     ResourceType,
 )
-from controlplane.features.clouds.providers.accounts import USER_DATA_MAX
-from controlplane.features.clouds.reconcilers.inventory import Inventory, Pace
-from controlplane.features.clouds.services.vms import stay_notes, staying_disks
-from controlplane.features.clouds.user_data import user_data_of
-from controlplane.reconcilers.term_parts import TermParts
-from shared.derived.problems import problem, problem_of
-from shared.errors import CloudNotAsked, CloudRefused, Overloaded
-from shared.model import Operation, StepState, Vm
-from shared.parts.cloud_instance import InstanceState
 from shared.records.cloud_init import SealedSeed, Seed, owner_of
 from shared.records.clouds import CREATION_ATTEMPTS_MAX, Cloud
 from shared.records.price_lists import PriceList
@@ -95,7 +97,7 @@ class RequestSender:
             image=known.launch.image,
             disks_gib=known.launch.disks_gib,
             nics=known.launch.nics,
-            user_data=user_data_of(self._seed(vm), USER_DATA_MAX[self._cloud.provider]),
+            user_data=self._user_data(vm),
             # Taken before the commit, so that it is also before any later leader's first poll.
             send_by_s=self._term.clock.boottime_s() + self._pace.send_within_s,
         )
@@ -112,12 +114,16 @@ class RequestSender:
         else:
             await self._accepted(operation, instance_id)
 
-    def _seed(self, vm: Vm) -> Seed:
-        stored = self._term.state.find(SealedSeed, vm.seed or "")
+    def _user_data(self, vm: Vm) -> bytes:
+        """A restored VM gets none: cloud-init would run the original's again."""
+        if vm.seed is None:
+            return b""
+        stored = self._term.state.find(SealedSeed, vm.seed)
         assert stored is not None, "a VM keeps its seed until it has an instance"
         encrypted, owner = Ciphertext(stored.key_id, stored.sealed), owner_of(stored.id, vm.tenant)
         encryptor = available(self._term.encryptor, "cloud-init data")
-        return unpack(encryptor.decrypt(encrypted, owner), Seed)
+        seed = unpack(encryptor.decrypt(encrypted, owner), Seed)
+        return user_data_of(seed, USER_DATA_MAX[self._cloud.provider])
 
     async def _adopt(self, operation: Operation, vm: Vm) -> None:
         known, found = instance_of(vm), await self._inventory.fetch(self._api, vm)
@@ -144,9 +150,17 @@ class RequestSender:
             detail = f"a stop would lose {found.stop_loses}"
             await self._fail(operation, "unsupported_at_cloud", detail)
             return
+        if action is PowerAction.START and LOCK_TAG in found.tags:
+            detail = (
+                "the instance was imported, and its VM may be running: if it is not, remove the "
+                f"tag {LOCK_TAG} at the provider"
+            )
+            await self._fail(operation, "state_conflict", detail)
+            return
+        send_by_s = self._term.clock.boottime_s() + self._pace.send_within_s
         await self._begin(operation)
         try:
-            await self._api.power(found.id, action)
+            await self._api.power(found.id, action, send_by_s)
         except (CloudNotAsked, Overloaded):
             await self._term.applier.submit(RequestUnsent(operation_id=operation.id))
             raise

@@ -7,9 +7,10 @@ from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 
 from controlplane.features.clouds.billing import Billing
-from controlplane.features.clouds.port import Account, CloudApi, Providers
 from controlplane.services.context import Context
 from shared.errors import CloudUnreachable
+from shared.parts.cloud_instance import Account
+from shared.providers.port import CloudApi, Providers
 from shared.records.price_lists import PriceList
 
 # Clients give up after 30 s.

@@ -14,8 +14,6 @@ from controlplane.features.clouds.commands.clouds import (
     check_cloud_level,
 )
 from controlplane.features.clouds.mapping import is_open, nic_of
-from controlplane.features.clouds.port import Account, Identity
-from controlplane.features.clouds.providers.accounts import checked_account, nic_error
 from controlplane.features.clouds.schemas import (
     CloudLimitView,
     CloudList,
@@ -36,6 +34,9 @@ from controlplane.services.scope import needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.state.cluster_state import Versioned
 from shared.errors import CloudRefused, CloudUnreachable, FieldError, ValidationFailed
+from shared.parts.cloud_instance import Account
+from shared.providers.accounts import checked_account, nic_error
+from shared.providers.port import Identity
 from shared.records.clouds import Cloud, InstanceType
 from shared.records.flavors import Flavor
 from shared.records.identity import Tenant

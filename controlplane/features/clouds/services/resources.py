@@ -6,9 +6,9 @@ import asyncio
 from collections.abc import Iterator
 from datetime import datetime
 
+from controlplane.features.clouds.artifacts import stray_artifacts
 from controlplane.features.clouds.billing import instance_of
 from controlplane.features.clouds.commands.requests import AdoptInstance
-from controlplane.features.clouds.port import Instance, Resources, ResourceType
 from controlplane.features.clouds.schemas import (
     AdoptInstanceOrder,
     CloudResourceList,
@@ -25,7 +25,9 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import needs
 from controlplane.services.ttl_cache import TtlCache
 from shared.errors import NotFound
+from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import Instance, Resources, ResourceType
 from shared.records.clouds import Cloud
 
 # Resources that are priced before other tasks run: about 1 ms.
@@ -73,6 +75,9 @@ def _views(
     by_tag = {instance_of(vm).tag: vm for vm in vms}
     unconfirmed = [vm for vm in vms if not instance_of(vm).id]
     orphan_ids = {orphan.id for orphan in orphans(prefix, vms, instances, resources.items)}
+    strays = stray_artifacts(context.state, cloud, prefix, instances, resources.items)
+    orphan_ids |= {orphan.id for orphan in strays}
+    by_artifact = {one.id: context.state.find(Vm, one.vm) for one in cloud.artifacts}
     for found in instances:
         vm = by_instance.get(found.id)
         if found.state is not InstanceState.GONE:
@@ -91,6 +96,7 @@ def _views(
     for item in resources.items:
         is_snapshot = item.kind is ResourceType.SNAPSHOT
         vm = by_tag.get(item.tag) if is_snapshot else by_instance.get(item.instance)
+        vm = vm or by_artifact.get(item.id)
         yield CloudResourceView(
             kind=item.kind,
             id=item.id,

@@ -6,6 +6,7 @@ from collections.abc import Iterable, Iterator
 from fractions import Fraction
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.vm_patch import too_many_labels
@@ -21,15 +22,13 @@ from controlplane.features.clouds.commands.requests import (
     sent_deletion_notes,
 )
 from controlplane.features.clouds.mapping import mapped, unsupported
-from controlplane.features.clouds.port import TAG, Resource, ResourceType
-from controlplane.features.clouds.providers.accounts import USER_DATA_MAX
 from controlplane.features.clouds.secret import account_of
 from controlplane.features.clouds.services.calls import billing_now, calling
 from controlplane.features.clouds.user_data import user_data_of
 from controlplane.services.clouds import CloudVms
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.operation_starts import check_capacity
-from controlplane.services.schemas.price_views import CloudOffer, CloudPriceView
+from controlplane.services.schemas.price_views import ArtifactView, CloudOffer, CloudPriceView
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.scope import authorize, find_any_vm, needs
 from controlplane.services.spec.cloud_init import seal, seed_of
@@ -47,6 +46,8 @@ from shared.errors import (
 )
 from shared.model import Vm
 from shared.parts.cloud_instance import CloudDisk
+from shared.providers.accounts import USER_DATA_MAX
+from shared.providers.port import TAG, Resource, ResourceType
 from shared.records.cloud_init import SshKey
 from shared.records.clouds import Cloud
 
@@ -216,7 +217,18 @@ async def get_price(context: Context, principal: Principal, reference: str) -> C
     vm = find_any_vm(context, principal, reference).record
     if vm.cloud is None:
         raise StateConflict(f"{vm.name!r} is not at a cloud: see novacron cost show --by vm")
-    return billing_now(context).price(vm)
+    billing, cloud = billing_now(context), context.state.find(Cloud, vm.cloud.cloud)
+    artifacts = tuple(
+        ArtifactView(
+            kind=artifact.kind.value,
+            id=artifact.id,
+            size_gib=artifact.size_gib,
+            price=billing.artifact_price(vm.cloud.cloud_name, artifact),
+        )
+        for artifact in (() if cloud is None else cloud.artifacts)
+        if artifact.vm == vm.id
+    )
+    return replace(billing.price(vm), artifacts=artifacts)
 
 
 CLOUD_VMS = CloudVms(

@@ -19,7 +19,7 @@ from controlplane.features.exports.commands.exports import journal_of
 from controlplane.features.exports.port import VaultDisks
 from controlplane.features.exports.sagas.backup import EXPORTING_BACKUP, offer_of
 from controlplane.features.exports.schemas import ExportOrder, ExportPlan
-from controlplane.features.exports.services.definitions import describe_backup
+from controlplane.features.exports.services.definitions import check_clear_allowed, describe_backup
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
@@ -72,6 +72,7 @@ async def _checked(
             "elsewhere. Use its container image, and restore its data as a volume"
         )
     plan = describe_backup(vm, backup, order.disks)
+    check_clear_allowed(vm, (disk.name for disk in plan.disks), is_allowed=order.allow_clear)
     return plan, replace(command, disks=tuple(disk.name for disk in plan.disks))
 
 

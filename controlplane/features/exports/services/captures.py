@@ -16,7 +16,11 @@ from controlplane.features.exports.schemas import (
     ImageCaptureOrder,
     TemplateCaptureOrder,
 )
-from controlplane.features.exports.services.definitions import disk_faults, template_spec
+from controlplane.features.exports.services.definitions import (
+    check_clear_allowed,
+    disk_faults,
+    template_spec,
+)
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
@@ -141,6 +145,7 @@ def _length_faults(images: dict[str, str]) -> Iterator[FieldError]:
 async def _command(
     context: Context, principal: Principal, vm: Vm, order: CaptureOrder, images: dict[str, str]
 ) -> RequestCapture:
+    check_clear_allowed(vm, images, is_allowed=order.allow_clear)
     check_capacity(context)
     await context.images.check_space()
     return RequestCapture(

@@ -16,7 +16,7 @@ from controlplane.features.exports.commands.exports import (
 from controlplane.features.exports.sagas.export import EXPORTING
 from controlplane.features.exports.schemas import ExportOrder, ExportPlan
 from controlplane.features.exports.services.backups import frames_of_backup
-from controlplane.features.exports.services.definitions import describe
+from controlplane.features.exports.services.definitions import check_clear_allowed, describe
 from controlplane.features.exports.services.readers import ExportReaders, commit, frames_of
 from controlplane.services.authentication import still_holds
 from controlplane.services.context import Context, Permission, Principal
@@ -64,6 +64,7 @@ def _checked(
 ) -> tuple[ExportPlan, RequestExport]:
     vm = find_any_vm(context, principal, reference).record
     plan = describe(vm, order.disks)
+    check_clear_allowed(vm, (disk.name for disk in plan.disks), is_allowed=order.allow_clear)
     return plan, RequestExport(
         vm_id=vm.id,
         disks=tuple(disk.name for disk in plan.disks),

@@ -240,7 +240,7 @@ async def _refusal(
     if doubt := await _doubt_after_restore(context, request):
         return doubt
     # Only a cell that has planned the VM has checked its name.
-    checked = {offer.cell for offer in found if offer.code in ("", NO_NODE)}
+    checked = {offer.cell for offer in found if offer.code in ("", NO_NODE, offers.NO_KEY)}
     if listed := await _cell_listed_with_name(context, request, checked):
         where = listed if any(offer.cell == listed for offer in found) else "another cell"
         return NameTaken(

@@ -6,6 +6,7 @@ import asyncio
 import re
 from decimal import Decimal
 from typing import Annotated, Protocol, TypeVar
+from urllib.parse import quote
 
 import msgspec
 from msgspec import Meta, Struct
@@ -13,8 +14,10 @@ from msgspec.structs import asdict, replace
 
 from controlplane.commands.preconditions import RequestKey
 from controlplane.features.federation.assertions import assertion_for
+from controlplane.features.federation.member_calls import ask
 from controlplane.features.federation.placement import Offer, Price
-from controlplane.outbound.cells.port import CellAddress, CellCalls, CellRequest, call
+from controlplane.features.federation.wire import TenantMap
+from controlplane.outbound.cells.port import CellAddress, CellCalls, CellRequest, address_of, call
 from controlplane.services.authentication import rights_of
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import DryRun
@@ -28,6 +31,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import authorize
 from controlplane.services.spec.vm_defaults import resolved_vm
 from controlplane.services.vm.vms import create_vm
+from shared.derived.key_uses import present_key
 from shared.derived.problems import error_of
 from shared.errors import (
     CellUnreachable,
@@ -41,6 +45,7 @@ from shared.errors import (
     ValidationFailed,
 )
 from shared.model import Problem
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import Cell
 
 T = TypeVar("T")
@@ -53,10 +58,12 @@ FAULTS_LISTED_MAX = 4
 RULE_CHARS_MAX = 340
 UNAVAILABLE = CellUnreachable.code
 NO_NODE = "no_node"
+NO_KEY = "no_key"
 # A cell's messages may name nodes, so reasons are made of its codes. Only the messages of admission
 # rules, which are written for tenants, are passed on.
 _REASONS = {
     UNAVAILABLE: "it does not answer",
+    NO_KEY: "its disks would be in clear: run novacron tenant key create in that cell",
     "forbidden": "your role there does not allow creating VMs",
     "name_taken": "it already has a VM of this name",
     "quota_exceeded": "the tenant's quota there would be exceeded",
@@ -108,6 +115,10 @@ class _Fit(Struct):
     count: Annotated[int, Meta(ge=0, lt=2**53)]
 
 
+class _Key(Struct):
+    id: str
+
+
 class _Found(Struct):
     items: list[msgspec.Raw]
 
@@ -118,6 +129,10 @@ class Destination(Protocol):
     async def plan(self) -> _Plan: ...
 
     async def fit(self) -> _Fit: ...
+
+    async def encrypts_like_hub(self) -> bool:
+        """Return False if the tenant has a key at the hub, but none in this cell."""
+        ...
 
     async def create(self) -> OperationView: ...
 
@@ -134,6 +149,8 @@ async def offer_of(context: Context, cell: Cell, request: VmRequest) -> Offer | 
             (planned,) = (await asked.plan()).vms
             if planned.placement is not None and planned.placement.node is None:
                 return _without_node(cell, planned.placement.refusals)
+            if not await asked.encrypts_like_hub():
+                return Offer(cell=cell.name, code=NO_KEY, reason=_REASONS[NO_KEY])
             # This also applies the rules to a VM that is created stopped, and so has no placement.
             count = (await asked.fit()).count
     except NotFound:
@@ -204,6 +221,18 @@ class _Member:
         # As the hub: a tenant's role does not allow reading a cell's capacity.
         return await self._send(_Fit, "capacity/fit", None, self._shape(only_now=True))
 
+    async def encrypts_like_hub(self) -> bool:
+        context, cell, tenant = self._context, self._cell, self._request.tenant
+        if present_key((stored.record for stored in context.state.all_of(TenantKey)), tenant):
+            calls, token = context.ports[CellCalls], assertion_for(context, cell, None)
+            known = await ask(calls, address_of(cell), "/tenants", TenantMap, assertion=token)
+            local = next((key for key, hub_id in known.tenants.items() if hub_id == tenant), tenant)
+            try:
+                await self._send(_Key, f"tenants/{quote(local, safe='')}/key", None, b"")
+            except NotFound:
+                return False
+        return True
+
     async def create(self) -> OperationView:
         request = self._request
         return await self._send(OperationView, "vms", request.principal, request.body, request.key)
@@ -265,6 +294,9 @@ class _Hub:
         counter = replace(self._principal(), permissions=frozenset({Permission.NODES_READ}))
         order = FitOrder(**asdict(self._request.order), only_now=True)
         return _Fit((await fit_vms(self._context, counter, order)).count)
+
+    async def encrypts_like_hub(self) -> bool:
+        return True
 
     async def create(self) -> OperationView:
         principal, request = self._principal(), self._request

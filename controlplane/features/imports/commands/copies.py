@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.object_names import Records
 from controlplane.commands.resources.library import make_named
-from controlplane.commands.sagas import Effect, new_saga, open_saga
+from controlplane.commands.sagas import NO_ANSWER, Effect, new_saga, open_saga
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.features.backups.commands.backups import (
@@ -25,7 +25,7 @@ from controlplane.features.backups.commands.backups import (
 from controlplane.features.imports.commands.sources import with_defaults
 from controlplane.features.imports.commands.status import (
     COPY,
-    NO_ANSWER,
+    check_cloud,
     import_id_of,
     series_of,
     source_of,
@@ -69,6 +69,7 @@ class RequestCopy(Struct, frozen=True, kw_only=True, tag="request_import_copy"):
         if in_progress is not None and in_progress.kind == COPY and not in_progress.undoing:
             return in_progress.id
         record = self._made(transaction) if known is None else self._renewed(transaction, known)
+        check_cloud(transaction, record, COPY)
         if (remembering := with_defaults(source, self.networks, self.pool)) != source:
             transaction.put(remembering)
         backup = "" if self.only_records else transaction.new_id("backup")
@@ -207,7 +208,9 @@ def add_copy(backup: Backup) -> Effect:
                 base=backup.id,
             )
         )
-        transaction.put(replace(record, rest="" if backup.many_moments else backup.id))
+        # A cloud's snapshot is consistent also if its guest runs on.
+        may_have_run = backup.many_moments or bool(source.cloud_name and operation.kind == COPY)
+        transaction.put(replace(record, rest="" if may_have_run else backup.id))
         transaction.event(
             "import.copied",
             record.id,

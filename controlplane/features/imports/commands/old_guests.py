@@ -11,6 +11,7 @@ from controlplane.commands.object_names import Records
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import delete_named
 from controlplane.commands.transaction import Author, Transaction
+from controlplane.features.clouds.commands.holds import note_imported
 from controlplane.features.imports.commands.starts import confirm_off
 from controlplane.features.imports.commands.status import (
     hold_of,
@@ -114,6 +115,8 @@ class EndImport(Struct, frozen=True, kw_only=True, tag="end_import"):
         vm = transaction.find(Vm, record.vm)
         if vm is not None and hold_of(vm) is Hold.NONE:
             put_vm(transaction, replace(vm, old_self=None))
+        if record.runs is Runs.NEW and (cloud_name := source_of(transaction, record).cloud_name):
+            note_imported(transaction, cloud_name, record)
         deleted = transaction.find(Deleted, record.vm)
         may_run = deleted and record.runs is Runs.NEW and hold_of(deleted.vm) is not Hold.BACK
         if deleted is not None and deleted.vm is not None and may_run:

@@ -8,16 +8,15 @@ guests are never permitted to run together.
 
 from __future__ import annotations
 
-from datetime import datetime, timedelta
+from datetime import timedelta
 
 from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import without_condition
-from controlplane.commands.object_names import Records
 from controlplane.commands.operations import end_operation, put_vm
 from controlplane.commands.sagas import Effect, new_saga, open_saga
-from controlplane.commands.stop_proof import LATE_START_MAX
+from controlplane.commands.stop_proof import why_not_ended
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.vms import ActOnVm
 from controlplane.features.imports.commands.copies import note_failure
@@ -25,6 +24,7 @@ from controlplane.features.imports.commands.starts import manual_start_advice
 from controlplane.features.imports.commands.status import (
     BACK,
     check_all_known,
+    check_cloud,
     hold_of,
     holder_of_uuid,
     why_busy,
@@ -32,10 +32,10 @@ from controlplane.features.imports.commands.status import (
 )
 from shared.derived.problems import problem
 from shared.derived.states import OperationEvent, VmAction, vm_phase
-from shared.derived.vm_properties import PLACED, may_run_elsewhere, unknown_node
+from shared.derived.vm_properties import PLACED, unknown_node
 from shared.errors import StateConflict
 from shared.journals.imports import Hold, WayBackJournal
-from shared.model import AttemptState, Node, Operation, Power, Vm, VmPhase
+from shared.model import Operation, Power, Vm, VmPhase
 from shared.records.imports import Import, Runs
 
 # Each step has a shorter limit of its own.
@@ -62,6 +62,7 @@ class RollBackImport(Struct, frozen=True, kw_only=True, tag="import_back"):
         if why := why_busy(transaction, record) or _why_no_rollback(transaction, record):
             raise StateConflict(f"cannot roll back {record.name!r}: {why}")
         check_all_known(transaction)
+        check_cloud(transaction, record, BACK)
         operation = new_saga(
             transaction,
             BACK,
@@ -104,25 +105,6 @@ def _why_no_rollback(transaction: Transaction, record: Import) -> str:
 def journal_of(operation: Operation) -> WayBackJournal:
     assert isinstance(operation.saga, WayBackJournal), "the journal of a way back"
     return operation.saga
-
-
-def why_not_ended(records: Records, vm: Vm | None, now: datetime) -> str:
-    """Return why a VM's guest may still run or start late; empty if it is proven stopped."""
-    if vm is None:
-        return ""
-    attempt, status = vm.status.attempt, vm.status
-    if status.unproven is not None or status.migration is not None or may_run_elsewhere(vm):
-        return "it may be running on another node"
-    if attempt is None:
-        return ""
-    if attempt.state is not AttemptState.ENDED:
-        return "its node has not confirmed that the guest has stopped"
-    node = records.find(Node, attempt.node)
-    if node is None or node.boot_id != attempt.boot_id or (attempt.alone and attempt.ran):
-        return ""
-    if node.unreachable_since is None and now - attempt.permitted_at >= LATE_START_MAX:
-        return ""
-    return "its node may still retry a failed start"
 
 
 def stop_imported_vm(transaction: Transaction, operation: Operation) -> Operation:

@@ -7,11 +7,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, STORAGE_LEVEL, require_level
 from shared.derived.problems import named
-from shared.errors import InUse, NameTaken, StateConflict
+from shared.errors import InUse, NameTaken, NotFound, StateConflict
 from shared.records.backups import BackupTarget
 from shared.records.cloud_init import SealedSeed
+from shared.records.clouds import Cloud
 from shared.records.imports import SOURCES_MAX, Import, ImportSource
 
 NETWORKS_MAX = 500
@@ -27,6 +28,10 @@ class CreateImportSource(Struct, frozen=True, kw_only=True, tag="create_import_s
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, STORAGE_LEVEL, "imports")
         transaction.resource(BackupTarget, self.source.target)
+        if name := self.source.cloud_name:
+            require_level(transaction, REVIEW_LEVEL, "imports from a cloud")
+            if transaction.by_name(Cloud, name) is None:
+                raise NotFound(f"cloud {name} has just been removed")
         others = list(transaction.all_of(ImportSource))
         if same := next((each for each in others if each.url == self.source.url), None):
             raise NameTaken(f"{same.url} is already import source {same.name!r}")

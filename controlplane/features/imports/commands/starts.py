@@ -33,6 +33,7 @@ from controlplane.features.imports.commands.copies import check_index_limit, not
 from controlplane.features.imports.commands.status import (
     START,
     check_all_known,
+    check_cloud,
     holder_of_uuid,
     source_of,
     why_already_imported,
@@ -110,6 +111,7 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
         if why := why_busy(transaction, record) or why_already_imported(transaction, record):
             raise StateConflict(f"cannot start {record.name!r}: {why}")
         check_all_known(transaction)
+        check_cloud(transaction, record, START)
         check_index_limit(transaction, record)
         transaction.resource(Tenant, record.for_tenant)
         if self.handover.without_source and not record.rest:
@@ -138,7 +140,11 @@ class StartImport(Struct, frozen=True, kw_only=True, tag="start_import"):
     def _journal(self, transaction: Transaction, record: Import, vm: Vm) -> RestoreJournal:
         disks = tuple(
             RestoredDisk(
-                disk=disk.name, pool=disk.pool, file=first_file(vm.id, disk), size_gib=disk.size_gib
+                disk=disk.name,
+                pool=disk.pool,
+                file=first_file(vm.id, disk),
+                size_gib=disk.size_gib,
+                key=vm.disks.key_of(disk.name),
             )
             for disk in vm.spec.disks
         )

@@ -9,6 +9,8 @@ from msgspec.structs import replace
 from controlplane.commands.object_names import Records
 from controlplane.commands.restored import RECOVERING, is_recovering
 from controlplane.commands.transaction import Transaction
+from controlplane.features.clouds.commands.clouds import check_transferable, check_writable
+from controlplane.features.clouds.commands.holds import why_import_refused
 from shared.derived.source_commands import to_start
 from shared.derived.vm_properties import is_deleted
 from shared.errors import StateConflict
@@ -17,12 +19,11 @@ from shared.journals.imports import Hold
 from shared.messages.source_vms import FoundVm, OldGuest, OldPower
 from shared.model import DEFAULT_TENANT, Operation, Vm
 from shared.records.backups import ArchivedVm, BackupSeries, series_id
+from shared.records.clouds import Cloud
 from shared.records.identity import Tenant
 from shared.records.imports import Import, ImportSource, Runs, SourceKind
 
 COPY, START, BACK = "import.copy", "vm.import", "import.back"
-# Begins the note of an operation that waits for a source or a vault.
-NO_ANSWER = "no answer yet"
 NOT_COPIED_WHILE_ON = (
     "ESXi locks the disks of a running guest, so only the import is recorded; novacron import "
     "start copies them after the shutdown"
@@ -192,3 +193,14 @@ def archived(records: Records, record: Import) -> ArchivedVm:
         uefi_variables=record.blueprint.uefi_variables,
     )
     return ArchivedVm(vm=vm, tenant_name="" if tenant is None else tenant.name)
+
+
+def check_cloud(transaction: Transaction, record: Import, kind: str) -> None:
+    """Raise StateConflict if an operation must not act at an import's cloud now."""
+    cloud = transaction.by_name(Cloud, source_of(transaction, record).cloud_name)
+    if cloud is None:
+        return
+    (check_writable if kind == BACK else check_transferable)(cloud)
+    why = why_import_refused(transaction, cloud, record.key, starts_it=kind == BACK)
+    if why and kind != COPY:
+        raise StateConflict(f"import {record.name!r} cannot change its source VM: {why}")

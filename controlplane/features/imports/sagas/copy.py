@@ -16,9 +16,9 @@ from controlplane.features.imports.commands.copies import (
     take_slot,
 )
 from controlplane.features.imports.commands.status import COPY, NOT_COPIED_WHILE_ON
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source, is_waiting
+from controlplane.features.imports.sagas.source_jobs import SourceCalls
 from controlplane.sagas.context import Done, Outcome, Saga, Step, StepContext, StepFailed, Writes
-from controlplane.sagas.vault_jobs import poll_again
+from controlplane.sagas.vault_jobs import await_answer, is_waiting, poll_again
 from shared.derived.problems import problem_of
 from shared.errors import Unavailable
 from shared.parts.cluster.settings import BackupSlots
@@ -71,7 +71,7 @@ async def await_copy(
     try:
         state = await SourceCalls(context).copy(backup, at_rest=at_rest)
     except Unavailable as error:
-        if waits := await await_source(context, error, limit):
+        if waits := await await_answer(context, error, limit):
             return waits
         raise StepFailed(problem_of(error)) from error
     if state.backup is not None:

@@ -13,7 +13,7 @@ from __future__ import annotations
 from datetime import timedelta
 
 from controlplane.commands.sagas import note_delay
-from controlplane.commands.stop_proof import LATE_START_MAX
+from controlplane.commands.stop_proof import LATE_START_MAX, why_not_ended
 from controlplane.features.imports.commands.copies import note_failure
 from controlplane.features.imports.commands.rollback import (
     fail_with_instructions,
@@ -22,10 +22,9 @@ from controlplane.features.imports.commands.rollback import (
     note_rolled_back,
     restart_imported_vm,
     stop_imported_vm,
-    why_not_ended,
 )
 from controlplane.features.imports.commands.status import BACK, why_old_cannot_start
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source
+from controlplane.features.imports.sagas.source_jobs import SourceCalls
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -36,6 +35,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
+from controlplane.sagas.vault_jobs import await_answer
 from shared.derived.problems import problem, problem_of
 from shared.derived.source_commands import to_start
 from shared.derived.states import vm_phase
@@ -62,7 +62,7 @@ async def _check_source(context: StepContext) -> Outcome:
         request = ListVms(place=calls.place, wanted=(key,), for_rollback=True, uuid=uuid)
         found = await calls.vm(request)
     except Unavailable as unavailable:
-        if waits := await await_source(context, unavailable, ASK_LIMIT):
+        if waits := await await_answer(context, unavailable, ASK_LIMIT):
             return waits
         raise StepFailed(problem_of(unavailable)) from unavailable
     if why := why_old_cannot_start(calls.record, found):
@@ -120,7 +120,7 @@ async def _start_old(context: StepContext) -> Outcome:
         await calls.release(start=True)
     except (Unavailable, StepFailed) as error:
         advice = f"to start the source VM manually, {by_hand}"
-        waits = await await_source(context, error, RELEASE_LIMIT, advice)
+        waits = await await_answer(context, error, RELEASE_LIMIT, advice)
         return waits or Writes(fail_with_instructions(str(error)))
     return Done(note_rolled_back(""))
 

@@ -1,4 +1,4 @@
-"""Calls from the import sagas to a source hypervisor, and the wait for an unreachable source.
+"""Calls from the import sagas to a source hypervisor.
 
 All calls go through a vault. A request about the old guest's power or lock carries ``decided``, a
 fencing token made of the cluster's epoch and the revision of the operation's record. The token lets
@@ -12,19 +12,25 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
-from controlplane.commands.sagas import note_delay
 from controlplane.crypto.encryption import decrypt_tpm
+from controlplane.features.clouds.sagas import CloudCalls
 from controlplane.features.imports.commands.status import (
-    NO_ANSWER,
     archived,
     import_id_of,
     source_of,
 )
 from controlplane.features.imports.places import place_of
-from controlplane.sagas.context import Outcome, StepContext, StepFailed, Writes
-from controlplane.sagas.vault_jobs import ask_vault, poll_again, vault_of
+from controlplane.sagas.context import StepContext, StepFailed
+from controlplane.sagas.vault_jobs import ask_vault, vault_of
 from shared.derived.problems import problem, problem_of
-from shared.errors import NovacronError, RecordUnreadable, StateConflict
+from shared.errors import (
+    CloudNotAsked,
+    CloudRefused,
+    CloudUnreachable,
+    NovacronError,
+    RecordUnreadable,
+    StateConflict,
+)
 from shared.messages.protocol import MigrationProgress
 from shared.messages.source_calls import (
     CopyDisks,
@@ -40,6 +46,7 @@ from shared.messages.source_vms import FoundVm, OldGuest, OldPower
 from shared.messages.vault import Accepted, EndJob, Stage, VaultAnswer, VaultJobState, VaultRequest
 from shared.model import StepState
 from shared.parts.import_sources import SourcePlace
+from shared.records.clouds import Cloud
 from shared.records.imports import Import, ImportSource
 from shared.runtime.codec import to_json
 
@@ -136,6 +143,7 @@ class SourceCalls:
             disks=self.record.blueprint.disks,
             record=to_json(record),
             at_rest=at_rest,
+            snapshots=await self.snapshots(),
         )
         state = await self.ask(request, VaultJobState)
         if state.stage is Stage.FAILED:
@@ -146,6 +154,33 @@ class SourceCalls:
             _report(self._context, state)
         return state
 
+    @property
+    def cloud(self) -> CloudCalls | None:
+        if not (name := self.source.cloud_name):
+            return None
+        return CloudCalls(self._context, self._context.state.named(Cloud, name))
+
+    async def snapshots(self) -> dict[str, str]:
+        """Return this operation's snapshots of an instance's disks; the first call takes them."""
+        if (cloud := self.cloud) is None:
+            return {}
+        if not cloud.artifacts:
+            cloud.check_transferable()
+            try:
+                made = await cloud.api.snapshot_disks(self.record.key, cloud.tag)
+            except CloudNotAsked:
+                raise
+            except (CloudRefused, CloudUnreachable) as error:
+                # After a lost answer, each repetition could leave more snapshots without a record.
+                why = f"cloud {cloud.cloud.name} has not confirmed the snapshots: {error}"
+                raise StepFailed(problem("source_failed", why)) from error
+            await cloud.record(*made)
+        snapshots = {artifact.disk: artifact.id for artifact in cloud.artifacts}
+        if snapshots.keys() != {disk.ref for disk in self.record.blueprint.disks}:
+            why = "the disks of the source VM have changed since they were listed: try again"
+            raise StepFailed(problem("source_failed", why))
+        return snapshots
+
     async def has_ended(self, backup: str) -> bool:
         """Ask the vault to end a copy job; return False if the request should be repeated."""
         try:
@@ -155,28 +190,6 @@ class SourceCalls:
         except NovacronError:
             return self._context.is_over_limit(END_LIMIT)
         return True
-
-
-async def await_source(
-    context: StepContext, error: NovacronError, limit: timedelta, advice: str = ""
-) -> Outcome | None:
-    """Return the outcome that waits for an unreachable source or vault; None after ``limit``.
-
-    The first call stores the reason as a note on the operation. The limit runs from the operation's
-    last update or the start of the leader's term, whichever is later.
-    """
-    operation = context.operation
-    # Compare the advice too: an undo inherits the failed step's note, and must replace it.
-    if not any(note.startswith(NO_ANSWER) and note.endswith(advice) for note in operation.notes):
-        return Writes(note_delay("; ".join(filter(None, (f"{NO_ANSWER}: {error}", advice)))))
-    if context.parts.clock.now() - max(operation.updated_at, context.parts.since) > limit:
-        return None
-    return await poll_again(str(error))
-
-
-def is_waiting(context: StepContext) -> bool:
-    """Return whether the operation has a note about an unreachable source or vault."""
-    return any(note.startswith(NO_ANSWER) for note in context.operation.notes)
 
 
 def _report(context: StepContext, state: VaultJobState) -> None:

@@ -30,7 +30,7 @@ from controlplane.features.imports.commands.starts import (
 )
 from controlplane.features.imports.commands.status import START, why_unstoppable
 from controlplane.features.imports.sagas.copy import await_copy, end_copy
-from controlplane.features.imports.sagas.source_jobs import SourceCalls, await_source, is_waiting
+from controlplane.features.imports.sagas.source_jobs import SourceCalls
 from controlplane.sagas.context import (
     Done,
     Outcome,
@@ -41,7 +41,7 @@ from controlplane.sagas.context import (
     Waits,
     Writes,
 )
-from controlplane.sagas.vault_jobs import poll_again
+from controlplane.sagas.vault_jobs import await_answer, is_waiting, poll_again
 from shared.derived.problems import problem, problem_of
 from shared.derived.source_commands import to_start
 from shared.derived.vm_properties import PLACED, condition
@@ -109,7 +109,7 @@ async def _stop(context: StepContext) -> Outcome:
             return await _ask_to_shut_down(calls, handover)
         return await _lock_when_off(context, calls, handover)
     except Unavailable as unavailable:
-        if waits := await await_source(context, unavailable, UNREACHABLE_LIMIT):
+        if waits := await await_answer(context, unavailable, UNREACHABLE_LIMIT):
             return waits
         raise StepFailed(problem_of(unavailable)) from unavailable
 
@@ -135,7 +135,7 @@ async def _start_old(context: StepContext) -> Outcome:
         advice = f"to start the source VM manually, {to_start(source, record)}"
         # Do not wait for a source that the user has confirmed to be off.
         limit = timedelta() if handover.confirmed else RELEASE_LIMIT
-        return await await_source(context, error, limit, advice) or Done(
+        return await await_answer(context, error, limit, advice) or Done(
             note_release_failed(str(error))
         )
     if not record.was_running:
@@ -167,6 +167,8 @@ async def _use(context: StepContext) -> Outcome:
     """Permit the new guest to start, if the old guest is off and has not run since the copy."""
     handover, calls = handover_of(context.operation), SourceCalls(context)
     check_destination(context, journal_of(context.operation))
+    if (cloud := calls.cloud) and (why := cloud.why_start_may_arrive(calls.record.key)):
+        return await poll_again(why) if why in context.operation.notes else Writes(note_delay(why))
     try:
         guest = await calls.poll_guest()
     except Unavailable as unavailable:
@@ -176,7 +178,7 @@ async def _use(context: StepContext) -> Outcome:
             "if that machine is permanently off, confirm this: novacron import start "
             f"{calls.record.name} --confirm-off"
         )
-        if waits := await await_source(context, unavailable, CONFIRM_LIMIT, advice):
+        if waits := await await_answer(context, unavailable, CONFIRM_LIMIT, advice):
             return waits
         raise StepFailed(problem_of(unavailable)) from unavailable
     if handover.without_source:

@@ -309,6 +309,8 @@ async def plan_rollback(
         by_api = ("its autostart is restored, its note is deleted, and it is powered on",)
         by_hand = ("it waits for you to power the guest on: the source lets no program do that",)
         plan = replace(plan, at_source=by_hand if found.guest.lockless else by_api)
+    if source.cloud_name:
+        plan = replace(plan, at_source=("its tag novacron-import is removed, and it is started",))
     if source.kind is SourceKind.FILES:
         plan = replace(plan, notes=(*plan.notes, f"afterwards, {to_start(source, record)}"))
     elif found is None:

@@ -73,7 +73,7 @@ def advice(state: ClusterState, record: Import, phase: ImportPhase) -> str:
         )
     if phase is ImportPhase.BACK and vm is not None:
         return f"to retry, delete the imported VM first ({deletion_of(state, vm)})"
-    if phase is ImportPhase.NOT_COPIED and source.kind is SourceKind.VSPHERE:
+    if phase is ImportPhase.NOT_COPIED and (source.kind is SourceKind.VSPHERE or source.cloud_name):
         phase = ImportPhase.COPIED  # An earlier copy would not shorten its downtime.
     key = shlex.quote(record.key)
     return {

@@ -33,8 +33,10 @@ from controlplane.state.cluster_state import ClusterState
 from shared.derived.source_commands import to_stop
 from shared.errors import FieldError
 from shared.messages.source_vms import START_RISKS, FoundVm, OldPower, without_start_risks
+from shared.model import Vm
 from shared.parts.tpm import FirmwareState
 from shared.records.backups import Backup, BackupMode, BackupTarget
+from shared.records.clouds import Cloud
 from shared.records.imports import Blueprint, Choices, Import, ImportSource, SourceKind
 from shared.text.units import GIB, MIB
 
@@ -143,6 +145,8 @@ def plan_vm(
         view = _measured(view, found, made.blueprint, () if series is None else series.backups)
         if source.kind is SourceKind.VSPHERE:
             view = _offline(view, source, found)
+        if source.cloud_name:
+            view = _from_cloud(view, tuple(_freed_originals(state, source, found)))
         view = _with_target_space(
             view, state.find(BackupTarget, source.target), is_first=series is None
         )
@@ -245,6 +249,35 @@ def _offline(view: ImportPlanView, source: ImportSource, found: FoundVm) -> Impo
         down_s=round(RESTART_S + copy_s + fetch_s),
         down_at_once_s=round(RESTART_S + copy_s),
         notes=(*view.notes, *[NOT_COPIED_WHILE_ON] * is_skipped, *notes),
+    )
+
+
+def _freed_originals(state: ClusterState, source: ImportSource, found: FoundVm) -> Iterator[str]:
+    for vm in state.vms_at(state.id_by_name(Cloud, source.cloud_name) or ""):
+        instance = vm.cloud if vm.cloud and vm.cloud.held and vm.cloud.id == found.key else None
+        if instance is not None and (original := state.find(Vm, instance.original)):
+            yield (
+                f"this instance was moved from VM {original.name!r}, which was freed and may be "
+                "running: the imported VM is a second copy of that guest, and has no rollback"
+            )
+
+
+def _from_cloud(view: ImportPlanView, warnings: tuple[str, ...]) -> ImportPlanView:
+    """Return a plan for a cloud, where every copy reads all data of a new snapshot."""
+    copy_s = view.copy_bytes / SENT_BYTES_PER_S
+    notes = (
+        f"each copy sends up to {view.copy_bytes / GIB:.0f} GiB out of the provider, which may "
+        "bill them; import start copies everything again, after the shutdown",
+        f"the times assume {SENT_BYTES_PER_S / MIB:.0f} MiB/s and full disks, and omit the wait "
+        "for the provider's snapshot, which can take hours for a large disk",
+        "imports from a cloud are a preview: they were tested only against emulators",
+    )
+    return replace(
+        view,
+        copy_s=round(copy_s),
+        down_s=round(RESTART_S + 2 * copy_s),
+        down_at_once_s=round(RESTART_S + copy_s),
+        notes=(*warnings, *view.notes, *notes),
     )
 
 

@@ -12,7 +12,7 @@ from urllib.parse import urlsplit
 
 from msgspec.structs import replace
 
-from controlplane.commands.upgrade import STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, STORAGE_LEVEL, TOPOLOGY_LEVEL, require_level
 from controlplane.features.backups.services.backup_list import ask_vault
 from controlplane.features.imports.commands.sources import (
     ChangeImportSource,
@@ -49,7 +49,8 @@ from shared.model import DEFAULT_TENANT
 from shared.parts.import_sources import CERTIFICATE_KEY
 from shared.records.backups import BackupTarget
 from shared.records.cloud_init import SealedSeed, Seed
-from shared.records.imports import Import, ImportSource, SourceKind
+from shared.records.clouds import Cloud
+from shared.records.imports import CLOUD_SCHEME, Import, ImportSource, SourceKind
 
 # Clients and proxies wait a minute for an answer. Proxmox VE takes seconds for each question.
 LIST_LIMIT_S = 50.0
@@ -67,7 +68,8 @@ async def probe_import_source(
 
     Raises Forbidden, ValidationFailed, UpgradeUnfinished, Unavailable, what the vault refuses with.
     """
-    target = _checked_target(context.state, place, [])
+    no_key = FieldError("/url", "not_allowed", "a cloud has no host key")
+    target = _checked_target(context.state, place, [no_key] * place.url.startswith(CLOUD_SCHEME))
     read = await ask_vault(context, target.id, ReadHostKey(url=place.url), HostKeyRead)
     return HostKeyView(
         host_key=read.host_key,
@@ -85,6 +87,7 @@ async def create_import_source(
     Raises what ``probe_import_source`` raises, NameTaken, and what committing raises.
     """
     faults = [*name_faults(new.name), *_password_faults(new.url, new.password, is_new=True)]
+    faults += _host_key_faults(new.url, new.host_key or None, is_new=True)
     target, url = _checked_target(context.state, new, faults), new.url.rstrip("/")
     source = ImportSource(
         id=context.new_id(RESOURCES[ImportSource]),
@@ -92,13 +95,17 @@ async def create_import_source(
         created_at=context.clock.now(),
         url=url,
         target=target.id,
-        host_key=new.host_key,
+        host_key=new.host_key or "",
         authorized_line="",
     )
     source = with_defaults(source, new.networks, new.pool)
     if is_dry_run(context):  # It ends at the first call to the vault.
         await dry_run(context, CreateImportSource(source=source, by=principal.author))
-    line = await _line_for(context, target.id, url, new.host_key)
+    line = ""
+    if source.cloud_name:
+        await source_vms(context, source)  # This shows that the vault may call the provider.
+    else:
+        line = await _line_for(context, target.id, url, source.host_key)
     login = None if new.password is None else await _tried_login(context, source, new.password)
     source = replace(source, authorized_line=line, login=login.id if login else "")
     command = CreateImportSource(source=source, login=login, by=principal.author)
@@ -111,7 +118,11 @@ async def change_import_source(
 ) -> ImportSourceView:
     """Change a source. Raises Forbidden, NotFound, ValidationFailed, what committing raises."""
     source = find_item(context, principal, IMPORT_SOURCES, reference).record
-    if faults := tuple(_password_faults(source.url, patch.password, is_new=False)):
+    faults = (
+        *_password_faults(source.url, patch.password, is_new=False),
+        *_host_key_faults(source.url, patch.host_key, is_new=False),
+    )
+    if faults:
         raise ValidationFailed(faults)
     line = login = None
     if patch.host_key is not None:
@@ -184,10 +195,18 @@ async def source_vms(
 
 def _password_faults(url: str, password: str | None, *, is_new: bool) -> Iterator[FieldError]:
     if not url.startswith(_VSPHERE) and password is not None:
-        message = "is for vSphere only: the vault logs in with its SSH key"
+        login = "the cloud's credentials" if url.startswith(CLOUD_SCHEME) else "its SSH key"
+        message = f"is for vSphere only: the vault logs in with {login}"
         yield FieldError("/password", "not_allowed", message)
     elif url.startswith(_VSPHERE) and password is None and is_new:
         yield FieldError("/password", "missing", "is required for vSphere (--password-file)")
+
+
+def _host_key_faults(url: str, host_key: str | None, *, is_new: bool) -> Iterator[FieldError]:
+    if url.startswith(CLOUD_SCHEME) and host_key is not None:
+        yield FieldError("/host_key", "not_allowed", "a cloud has no host key: leave it out")
+    elif not url.startswith(CLOUD_SCHEME) and host_key is None and is_new:
+        yield FieldError("/host_key", "missing", "is required")
 
 
 async def _tried_login(context: Context, source: ImportSource, password: str) -> SealedSeed:
@@ -219,6 +238,12 @@ def _checked_target(
     require_level(state, STORAGE_LEVEL, "imports")
     if place.url.startswith(_VSPHERE):
         require_level(state, TOPOLOGY_LEVEL, "imports from vSphere")
+    if place.url.startswith(CLOUD_SCHEME):
+        require_level(state, REVIEW_LEVEL, "imports from a cloud")
+        name = place.url.removeprefix(CLOUD_SCHEME).rstrip("/")
+        if state.id_by_name(Cloud, name) is None:
+            message = f"there is no cloud {shown(name)}: see novacron cloud ls"
+            faults.append(FieldError("/url", "not_found", message))
     try:
         has_password = urlsplit(place.url).password is not None
     except ValueError as error:
@@ -276,8 +301,9 @@ def _view(context: Context, versioned: Versioned[ImportSource]) -> ImportSourceV
     return view_from(
         ImportSourceView,
         source,
+        cloud=source.cloud_name or None,
         target_name="" if target is None else target.name,
-        fingerprint=fingerprint_of(source.host_key),
+        fingerprint=source.host_key and fingerprint_of(source.host_key),
         imports=sum(stored.record.source == source.id for stored in state.all_of(Import)),
     )
 
@@ -290,6 +316,6 @@ IMPORT_SOURCES = ResourceKind(
     delete=lambda source_id, by: DeleteImportSource(source_id=source_id, by=by),
     deletes="Remove an import source that has no imports; the source host is not changed",
     create=create_import_source,
-    creates="Create an import source: vSphere, a Proxmox VE or libvirt host, or a directory",
+    creates="Create an import source: vSphere, Proxmox VE, libvirt, a directory or a cloud",
     secrets=frozenset({"password"}),
 )

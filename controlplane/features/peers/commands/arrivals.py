@@ -20,7 +20,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
-from controlplane.features.peers.rules import why_doubtful
+from controlplane.features.peers.rules import check_no_key, why_doubtful
 from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim
 from shared.journals.peers import (
@@ -63,6 +63,7 @@ class BeginArrival(Struct, frozen=True, kw_only=True, tag="begin_arrival"):
         if (old := predecessor(transaction, self.vm.tenant, self.domain_uuid)) is not None:
             give_way(transaction, old, by)
             arrival = replace(arrival, uuid=self.domain_uuid)
+        check_no_key(transaction, self.vm.tenant)
         vm = self.vm.make(transaction)
         operation = new_saga(
             transaction,

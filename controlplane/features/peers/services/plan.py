@@ -17,7 +17,7 @@ from controlplane.commands.returns.identity import predecessor
 from controlplane.commands.vm.cpu import model_to_start, settle_model
 from controlplane.features.peers import wire
 from controlplane.features.peers.client import printable
-from controlplane.features.peers.rules import platform_of
+from controlplane.features.peers.rules import check_no_key, platform_of
 from controlplane.features.peers.services.plan_nics import NicPlan
 from controlplane.services.context import Context, Principal
 from controlplane.services.dry_run import scratch_transaction
@@ -91,6 +91,9 @@ class ArrivalPlan:
         self._old, records = standby, RecordView(context.state)
         with self.collecting("/vm"):
             self._old = standby or predecessor(records, self._tenant, found.domain_uuid)
+        if standby is None:
+            with self.collecting("/vm"):
+                check_no_key(scratch_transaction(context), self._tenant)
         self.new = self._new_vm(self._described(), networks, pools)
 
     @contextmanager

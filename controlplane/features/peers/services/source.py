@@ -30,7 +30,7 @@ from controlplane.features.standbys.sagas.jobs import ask_standby_node
 from controlplane.services.authentication import check_current
 from controlplane.services.conditional_write import ConditionalWrite
 from controlplane.services.context import Context
-from controlplane.services.preconditions import catch_up
+from controlplane.services.revisions import catch_up_with_leader
 from controlplane.services.scope import open_to_everyone
 from shared.errors import NotFound, NovacronError, StateConflict, TpmStateMissing, Unauthenticated
 from shared.journals.peers import Counterpart, TransitStage
@@ -81,7 +81,7 @@ async def caller_of(context: Context, call: wire.Call) -> Caller:
         raise Unauthenticated("the credential is not that of a peer: create a new peer token")
 
     find()  # A stranger's request does not reach the leader.
-    await catch_up(_repeatable(context))
+    await catch_up_with_leader(_repeatable(context))
     return find()
 
 

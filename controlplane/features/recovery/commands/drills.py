@@ -24,6 +24,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.attempts import BindVm, NodeCheck
 from controlplane.commands.vm.vms import CreateVm
+from controlplane.features.peers.rules import check_no_key
 from controlplane.features.recovery.commands.failovers import DEADLINE, as_copied, held
 from controlplane.features.recovery.rules import (
     ON_HOLD,
@@ -178,6 +179,7 @@ def make_clone(
         raise StateConflict("it has no copy yet")
     if (copy := chosen_copy(standby, journal.copy_at)) is None:
         raise StateConflict("it has no copy that is so old")
+    check_no_key(transaction, standby.vm.tenant)
     original, node = as_copied(standby.vm, copy), standby.series.node
     vm = _request(transaction, journal, original, clone.name, by).make(transaction)
     if copy.firmware:

@@ -20,6 +20,7 @@ from controlplane.commands.tpm import save_firmware
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.peers import wire
+from controlplane.features.peers.rules import check_no_key
 from controlplane.features.recovery.commands.members import BY
 from controlplane.features.recovery.commands.moves import cancel_move, move, new_series, receiver
 from controlplane.features.recovery.rules import (
@@ -108,6 +109,7 @@ class FollowOriginal(Struct, frozen=True, kw_only=True):
         if (old := predecessor(transaction, member.tenant, uuid)) is not None:
             give_way(transaction, old, BY)
             arrival = replace(arrival, uuid=uuid)
+        check_no_key(transaction, member.tenant)
         vm = self.new.make(transaction)
         claim = BackupClaim(operation=member.source.operation, restores=True)
         held = Transit(

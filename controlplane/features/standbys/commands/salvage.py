@@ -28,9 +28,10 @@ _NAME_CHARS_MAX = 63
 
 
 class _OldDisk(Struct, kw_only=True):
-    """A disk's files in one pool."""
+    """A disk's files in one pool, and with one key."""
 
     disk: DiskSpec
+    key: str
     tops: list[str]
     files: set[str]
 
@@ -59,7 +60,12 @@ class NoteSalvaged(Struct, frozen=True, kw_only=True):
         change = max(map(change_of_file, self.files))
         transaction.put(
             replace(
-                volume, files=self.files, salvage=salvage, change=change, updated_at=transaction.now
+                volume,
+                files=self.files,
+                salvage=salvage,
+                change=change,
+                updated_at=transaction.now,
+                is_encrypted=bool(volume.key),
             )
         )
         transaction.event("volume.salvaged", volume.id, BY, tenant=volume.tenant, name=volume.name)
@@ -88,6 +94,7 @@ def salvage_disks(
             node=node_id,
             files=(f"{volume_id}.qcow2",),
             protected=True,
+            key=old.key,
             salvage=Salvage(
                 vm=vm.id,
                 domain_name=vm.domain_name,
@@ -113,8 +120,8 @@ def _is_in_other_pool(transaction: Transaction, volume: Volume, salvage: Salvage
 
 
 def _old_disks(vm: Vm, replaced: set[tuple[str, str | None]]) -> list[_OldDisk]:
-    """Return what the node may have of disks; of one that was changing its pool, both ends."""
-    found: dict[tuple[str, str], _OldDisk] = {}
+    """Return what the node may have of disks; of one that was being moved, both ends."""
+    found: dict[tuple[str, str, str], _OldDisk] = {}
     present = {disk.name for disk in vm.spec.disks}
     for disks, state in _states(vm):
         for disk in disks:
@@ -122,8 +129,9 @@ def _old_disks(vm: Vm, replaced: set[tuple[str, str | None]]) -> list[_OldDisk]:
             if (disk.name, disk.volume) not in replaced and not is_removed:
                 continue
             spec = replace(vm.spec, disks=(disk,))
+            key = state.key_of(disk.name)
             old = found.setdefault(
-                (disk.name, disk.pool), _OldDisk(disk=disk, tops=[], files=set())
+                (disk.name, disk.pool, key), _OldDisk(disk=disk, key=key, tops=[], files=set())
             )
             top = files_of(vm.id, spec, state)[0].files[-1]
             old.tops += [] if top in old.tops else [top]

@@ -14,13 +14,15 @@ from msgspec.structs import replace
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.restored import may_lack_copies
-from controlplane.commands.standby_series import delete_series, put_series, retire
+from controlplane.commands.standby_series import delete_series, put_series, retire, why_copies_stay
 from controlplane.commands.tpm import save_firmware
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
+from controlplane.commands.vm.attempts import is_lost
 from shared.derived.standby_rules import present_series
+from shared.derived.states import vm_phase
 from shared.errors import StateConflict
-from shared.model import Node, Vm
+from shared.model import Node, Vm, VmPhase
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.standbys import Standby, StandbyCopy, StandbyDisk, StandbySeries, gib_by_pool
 
@@ -98,7 +100,8 @@ class ReserveDisks(Struct, frozen=True, kw_only=True):
 class RecordCopy(Struct, frozen=True, kw_only=True):
     """Lets a copy count, and strikes all but the last ``keep`` and those of superseded series.
 
-    It can be repeated. Raises StateConflict if the series gets no copies any more.
+    Copies from before a disk was encrypted are struck too. It can be repeated. Raises StateConflict
+    if the series gets no copies any more.
     """
 
     series_id: str
@@ -111,7 +114,13 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
         if any(copy.id == self.copy.id for copy in series.copies):
             return
         saved = save_firmware(transaction, series.vm, self.firmware)
-        copies = (*series.copies, replace(self.copy, firmware=saved))[-self.keep :]
+        encrypted = {(disk.name, disk.volume) for disk in self.copy.disks if disk.key}
+        earlier = (
+            copy
+            for copy in series.copies
+            if all(disk.key or (disk.name, disk.volume) not in encrypted for disk in copy.disks)
+        )
+        copies = (*earlier, replace(self.copy, firmware=saved))[-self.keep :]
         put_series(transaction, replace(series, copies=copies, problem=""))
         others = transaction.standby_series_of(series.vm)
         retire(transaction, (each for each in others if each.superseded))
@@ -130,13 +139,21 @@ class NoteProblem(Struct, frozen=True, kw_only=True):
 
 
 class RetireSeries(Struct, frozen=True, kw_only=True):
-    """Has the copies of a VM deleted, unless a standby was created or changed since ``seen``."""
+    """Has the copies of a VM deleted, unless a standby was created or changed since ``seen``, or
+    they may be the VM's only data.
+    """
 
     vm_id: str
     seen: tuple[Standby, ...]
 
     def decide(self, transaction: Transaction) -> None:
         series = transaction.standby_series_of(self.vm_id)
+        vm = transaction.find(Vm, self.vm_id)
+        if vm is not None and why_copies_stay(vm, series):
+            return
+        # Only its start shows whether a node that has rebooted still has the VM's disks.
+        if vm is not None and (is_lost(transaction, vm) or vm_phase(vm) is VmPhase.STARTING):
+            return
         tenants = {each.tenant for each in series}
         now = (each for each in transaction.all_of(Standby) if each.tenant in tenants)
         if all(each in self.seen for each in now):

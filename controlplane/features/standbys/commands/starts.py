@@ -56,6 +56,7 @@ from shared.errors import NotFound, StateConflict
 from shared.journals.standby_starts import StandbyJournal, StandbyStart
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.encryption.disk_keys import DiskKey
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.standbys import Standby, StandbyCopy, StandbySeries
 from shared.records.volumes import Volume
@@ -214,7 +215,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
             disks = (replace(disks[0], source=None), *disks[1:])  # It may have an earlier image.
         missing = missing_time(copy, vm, lost, transaction.now)
         salvaged = salvage_disks(transaction, vm, disks, by)
-        started = _with_disks(transaction, vm, disks, confirmed)
+        started = _with_disks(transaction, vm, disks, confirmed, copy)
         container, why_stopped = settings_for_copy(copy, vm)
         power = Power.STOPPED if why_stopped else started.spec.power
         started = replace(started, spec=replace(started.spec, container=container, power=power))
@@ -295,7 +296,11 @@ def _disks_from(vm: Vm, copy: StandbyCopy) -> tuple[DiskSpec, ...]:
 
 
 def _with_disks(
-    transaction: Transaction, vm: Vm, disks: tuple[DiskSpec, ...], confirmed: Confirmed
+    transaction: Transaction,
+    vm: Vm,
+    disks: tuple[DiskSpec, ...],
+    confirmed: Confirmed,
+    copy: StandbyCopy,
 ) -> Vm:
     """Return a VM that is to run over a copy's files, by a change that is never reverted."""
     free_volumes(transaction, vm, retained=disks)
@@ -303,7 +308,7 @@ def _with_disks(
     vm = replace(vm, spec=replace(vm.spec, disks=disks, power=power))
     chains = {chain.disk: chain for chain in confirmed.chains}
     below = tuple(chains.pop(disk.name) for disk in disks)
-    pools = {disk.name: disk.pool for copy in confirmed.series.copies for disk in copy.disks}
+    pools = {disk.name: disk.pool for held in confirmed.series.copies for disk in held.disks}
     detached = (
         PoolFile(pool=pools[c.disk], name=name) for c in chains.values() for name in c.files
     )
@@ -315,13 +320,17 @@ def _with_disks(
     others = (
         () if may_lack_copies(transaction.cluster(), confirmed.series) else confirmed.other_files
     )
-    state = DiskState(change=number, rewound=number, discarded=(*others, *detached))
+    names = {disk.name for disk in disks}
+    keys = tuple(
+        DiskKey(disk.name, disk.key) for disk in copy.disks if disk.key and disk.name in names
+    )
+    state = DiskState(change=number, rewound=number, discarded=(*others, *detached), keys=keys)
     state = with_new_overlays(vm, state, below)
     for disk, made_of in zip(disks, state.files, strict=True):
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
         if volume is not None:
             there = replace(volume, pool=disk.pool, node=confirmed.series.node, files=made_of.files)
-            transaction.put(replace(there, updated_at=transaction.now))
+            transaction.put(replace(there, key=state.key_of(disk.name), updated_at=transaction.now))
     return replace(
         vm,
         disks=state,
@@ -342,6 +351,8 @@ def _record_start(
     volumes = [transaction.resource(Volume, each.volume).name for each in salvaged]
     missing = f"{missing_words(start.missing_from, start.missing_until)} is missing"
     effects = [missing, *disk_notes(before, lost, copy)]
+    if any(before.disks.key_of(d.name) and not d.key for d in copy.disks):
+        effects.append("the copy is from before the disks were encrypted: encrypt them again")
     transaction.event(
         "vm.started_from_standby",
         after.id,

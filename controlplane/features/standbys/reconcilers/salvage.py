@@ -61,7 +61,9 @@ class SalvageVolumes:
             file=PoolFile(pool=volume.pool, name=volume.files[-1]),
             size_gib=volume.size_gib,
             tops=salvage.tops,
+            key=volume.key,
         )
+        self._term.sessions.keys.lend(volume, node_id)
         try:
             job = await ask_standby_node(self._term.sessions.ask, node_id, order)
         except NovacronError as error:

@@ -192,9 +192,9 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy
         source = term.state.find(Node, latest_vm.status.node or "")
         return source is not None and source.id == transfer.source.id and not source.is_off
 
-    in_base = (
-        set() if base is None else {(disk.name, disk.pool, disk.volume) for disk in base.disks}
-    )
+    if any(disk.key != vm.disks.key_of(disk.name) for disk in series.disks):
+        raise StateConflict("the VM's disks have just been encrypted")
+    in_base = {(d.name, d.pool, d.volume, d.key) for d in (() if base is None else base.disks)}
     capture = CaptureDisks(
         vm=vm.id,
         copy=copy_id,
@@ -204,7 +204,7 @@ async def _copy(term: TermParts, transfer: Transfer, copy_id: str) -> RecordCopy
         disks=vm.disks,
         peer=transfer.destination.name,
         base="" if base is None else base.id,
-        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume) in in_base),
+        based=tuple(d.name for d in series.disks if (d.name, d.pool, d.volume, d.key) in in_base),
         direct=_is_direct(term.state, transfer),
     )
     ends = (transfer.source, transfer.destination)

@@ -16,16 +16,18 @@ import { usePlan } from "./plan.js";
 /** @import { CapturePlan, OperationView, VmRow } from "../api" */
 /**
  * @typedef {{name: string, disk?: string, clean?: boolean, replace?: boolean,
- *   share_identity?: boolean}} Order
+ *   share_identity?: boolean, allow_clear?: boolean}} Order
  */
 
 const FORM = "capture";
 const SHARE = "--share-identity";
+const CLEAR = "--allow-clear";
 /** The checkboxes, by the CLI's options, which the API's messages name. */
 const LABELS = {
   "--clean": "Clean the guest's identity",
   "--replace": "Replace if the name is taken",
   [SHARE]: "Share the identity with other tenants",
+  [CLEAR]: "Store the data of encrypted disks in clear",
 };
 
 /** @param {{vm: VmRow, kind: "image" | "template", close: () => void}} props */
@@ -37,6 +39,7 @@ export function CaptureDialog({ vm, kind, close }) {
   /** @type {import("./plan.js").Answer<CapturePlan>} */
   const answer = usePlan(path, order);
   const problem = withLabels(refused ?? answer.problem);
+  const not = errorAt(problem, "/allow_clear") && `confirm “${LABELS[CLEAR]}” first`;
   const plan = problem ? null : answer.plan;
   const create = async () => {
     try {
@@ -65,10 +68,10 @@ export function CaptureDialog({ vm, kind, close }) {
       actions: [
         h(DialogCommand, { text: commandOf(vm, kind, order) }),
         h(Button, { onClick: close }, "Cancel"),
-        h(Button, { look: "primary", type: "submit", form: FORM, onClick: create }, "Create"),
+        h(Button, { look: "primary", type: "submit", form: FORM, not, onClick: create }, "Create"),
       ],
     },
-    h(ProblemBand, { problem: otherFaults(problem, ["/name", "/disk"]) }),
+    h(ProblemBand, { problem: otherFaults(problem, ["/name", "/disk", "/allow_clear"]) }),
     h(Fields, { vm, kind, order, change, problem }),
     plan && kind === "template" && h("p", null, `New images: ${plan.images.join(", ")}.`),
     plan?.notes.map((note) => h(Band, { key: note, look: "warn" }, sentence(labelled(note)))),
@@ -137,6 +140,13 @@ function Fields({ vm, kind, order, change, problem }) {
         checked: !!order.share_identity,
         onChange: (share_identity) => change({ share_identity }),
       }),
+    (order.allow_clear !== undefined || errorAt(problem, "/allow_clear")) &&
+      h(CheckField, {
+        label: LABELS[CLEAR],
+        hint: "Images are not encrypted, and stay readable after the tenant's key is destroyed.",
+        checked: !!order.allow_clear,
+        onChange: (allow_clear) => change({ allow_clear }),
+      }),
   );
 }
 
@@ -156,12 +166,13 @@ function withLabels(problem) {
 }
 
 /** @param {VmRow} vm @param {string} kind @param {Order} order */
-function commandOf(vm, kind, { name, disk, clean, replace, share_identity }) {
+function commandOf(vm, kind, { name, disk, clean, replace, share_identity, allow_clear }) {
   const options = [
     disk && `--disk ${disk}`,
     clean && "--clean",
     replace && "--replace",
     share_identity && SHARE,
+    allow_clear && CLEAR,
   ];
   const start = `novacron ${kind} create ${quoted(name)} --from-vm ${quoted(vm.name)}`;
   return [start, ...options].filter(Boolean).join(" ");

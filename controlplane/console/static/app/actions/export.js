@@ -4,7 +4,7 @@ import { h, useState } from "../../vendor/ui.js";
 import { gib, quoted, sentence } from "../core/format.js";
 import { scopedCommand } from "../core/session.js";
 import { Button, Copy } from "../parts/button.js";
-import { SelectField } from "../parts/fields.js";
+import { CheckField, errorAt, otherFaults, SelectField } from "../parts/fields.js";
 import { Dialog } from "../parts/overlay.js";
 import { Band, Facts, Loading, ProblemBand } from "../parts/page.js";
 import { usePlan } from "./plan.js";
@@ -21,13 +21,25 @@ const FORMATS = [
  *   `path` is that of the VM or backup; `command` lacks only the output
  */
 export function ExportDialog({ title, path, command, tenant, close }) {
+  const [allowsClear, setAllowsClear] = useState(false);
+  const order = allowsClear ? { allow_clear: true } : {};
   /** @type {import("./plan.js").Answer<ExportPlan>} */
-  const { plan, problem } = usePlan(`${path}/actions/export`, {}, undefined, tenant);
+  const { plan, problem } = usePlan(`${path}/actions/export`, order, undefined, tenant);
   return h(
     Dialog,
     { title, onClose: close, actions: h(Button, { onClick: close }, "Done") },
-    h(ProblemBand, { problem }),
-    plan ? h(Planned, { plan, command }) : !problem && h(Loading, { rows: 4 }),
+    h(ProblemBand, { problem: otherFaults(problem, ["/allow_clear"]) }),
+    (allowsClear || errorAt(problem, "/allow_clear")) &&
+      h(CheckField, {
+        label: "Export the data of encrypted disks in clear",
+        hint: "The files are not encrypted, and stay readable after the tenant's key is destroyed.",
+        checked: allowsClear,
+        onChange: setAllowsClear,
+      }),
+    !problem && !plan && h(Loading, { rows: 4 }),
+    !problem &&
+      plan &&
+      h(Planned, { plan, command: allowsClear ? `${command} --allow-clear` : command }),
   );
 }
 

@@ -129,6 +129,18 @@ function locateAction(vm) {
   return [{ id: "locate", label: "Locate…", icon: "move", not: forbidden("nodes:write"), run }];
 }
 
+/** @param {VmRow} vm */
+async function moveToCloud(vm) {
+  const { CloudMoveDialog } = await loaded(() => import("./cloud_move.js"));
+  openDialog((close) => h(CloudMoveDialog, { vm, close }));
+}
+
+/** @param {VmRow} vm at the cloud, or its original */
+export async function returnFromCloud(vm) {
+  const { CloudReturnDialog } = await loaded(() => import("./cloud_move.js"));
+  openDialog((close) => h(CloudReturnDialog, { vm, close }));
+}
+
 export async function createVm() {
   const { CreateDialog } = await loaded(() => import("./create.js"));
   openDialog((close) => h(CreateDialog, { close }));
@@ -203,6 +215,15 @@ function allActions(vm) {
         (isRunning || phase === "Stopped" ? "" : "the VM must be running or stopped"),
       run: () => migrate(vm),
     },
+    vm.moved_to
+      ? { id: "return", label: "Return from cloud…", not: notWrite, run: () => returnFromCloud(vm) }
+      : {
+          id: "to-cloud",
+          label: "Move to cloud…",
+          icon: "cloud",
+          not: notWrite || forbidden("vms:export"),
+          run: () => moveToCloud(vm),
+        },
     {
       id: "snapshot",
       label: "Snapshot…",

@@ -51,6 +51,12 @@ export const FAULTS = {
   disk_locked: {
     text: "The start is retried every few seconds. If the lock persists, find the process that has the disk open.",
   },
+  key_missing: {
+    text: "Check the tenant's key and its key server, under Access › Tenants › Encryption. The VM starts automatically once its node has the key.",
+  },
+  disk_in_clear: {
+    text: "Put the disk's encrypted file back, or restore a backup. The guest never writes to a file in clear.",
+  },
   disks_refused: { text: "The disks are unchanged. See the agent's log on the node for details." },
   pool_silent: {
     text: "Bring the pool's file server back online. The VM then continues automatically.",

@@ -106,10 +106,11 @@ const STAGES = {
 };
 
 /**
- * Return a VM's phase, or its state in a migration between clusters.
+ * Return a VM's phase, or its state in a move between clusters or to a cloud.
  * @param {import("../api").VmRow} vm
  */
-export function stateOf({ phase, peer_migration: move }) {
+export function stateOf({ phase, peer_migration: move, moved_to: cloud, cloud_held: isHeld }) {
+  if ((cloud || isHeld) && phase === "Stopped") return "Held";
   if (!move || phase === "Deleting" || phase === "Unknown") return phase;
   return (STAGES[move.stage] ?? "Leaving") || phase;
 }

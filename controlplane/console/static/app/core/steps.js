@@ -13,6 +13,7 @@ const WORDS = {
   resume: "resuming",
   disks: "changing its disks",
   apply: "changing its running guest",
+  encrypt: "encrypting its disks",
   merge: "merging disk files",
   remove: "deleting",
   mark: "marking its domain",
@@ -66,6 +67,12 @@ const WORDS = {
   helper: "starting the helper guest",
   serve: "serving files",
   dismiss: "ending the helper guest",
+  hold: "waiting for its node to store the hold",
+  backup: "backing up its disks",
+  upload: "uploading its disks",
+  launch: "waiting for the instance to start",
+  log: "reading the serial log",
+  free: "making sure that the instance is off",
 };
 /** What a step means in operations of one kind only. @type {Record<string, string>} */
 const WORDS_OF_KIND = {
@@ -106,9 +113,23 @@ const WORDS_OF_KIND = {
   "recovery_plan.migrate stop": "shutting the guests down at the source",
   "recovery_plan.migrate release": "waiting for the source's decision",
   "recovery_plan.migrate start": "starting the VMs",
+  "backup.cloud_restore image": "waiting for the provider's image",
+  "backup.cloud_restore create": "creating the VM",
+  "vm.cloud_migrate stop": "shutting down",
+  "vm.cloud_migrate image": "waiting for the provider's image",
+  "vm.cloud_migrate create": "creating the VM",
+  "vm.cloud_return stop": "shutting the instance down",
   "import.back stop": "shutting the imported VM down",
 };
 const UNDO = "undo-";
+
+/**
+ * Return the disk that a move encrypts within its pool; empty for other operations.
+ * @param {import("../api").OperationView} operation
+ */
+export function encryptedDisk({ details }) {
+  return details && "copies" in details && "key" in details && details.key ? details.disk : "";
+}
 
 /**
  * Return a step in words; one of a newer release stays as it is.

@@ -220,15 +220,20 @@ function Resources({ cloud }) {
       head: ["Kind", "Name and ID", "Type", "State", "Per month", "VM"],
       empty: h(Empty, null, "The account has no resources in this region."),
       row: (item) => [
-        item.kind,
+        isImage(item) ? "image" : item.kind,
         [item.name && h("div", null, item.name), h("span", { class: "mono quiet" }, item.id)],
-        [item.type, item.size_gib > 0 && ` ${gib(item.size_gib)}`],
+        [!isImage(item) && item.type, item.size_gib > 0 && ` ${gib(item.size_gib)}`],
         item.state ?? (item.kind === "snapshot" ? "" : item.instance ? "attached" : "not attached"),
         cloudMoney(item.price, data?.currency),
         ownerOf(cloud, item, answer.reload),
       ],
     }),
   );
+}
+
+/** @param {CloudResourceView} item */
+function isImage({ kind, type }) {
+  return kind === "snapshot" && type === "image";
 }
 
 /** @param {CloudView} cloud @param {CloudResourceView} item @param {() => void} reload */

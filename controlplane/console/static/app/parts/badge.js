@@ -25,6 +25,7 @@ const PHASES = {
   Leaving: ["moving", "move"],
   Standby: ["idle", "copy"],
   Migrated: ["idle", "move"],
+  Held: ["idle", "lock"],
 };
 
 /** @param {{look: Look, icon?: IconName, title?: string, children?: Children}} props */
@@ -99,6 +100,10 @@ const OPERATIONS = {
 export function OperationState({ state }) {
   const [look, icon, word] = OPERATIONS[state] ?? ["idle", "dot", state];
   return h(Badge, { look, icon }, word);
+}
+
+export function Encrypted() {
+  return h(Badge, { look: "good", icon: "lock" }, "Encrypted");
 }
 
 /** @param {{labels: Record<string, string>}} props */

@@ -17,6 +17,9 @@ import { Loading, ProblemBand } from "./page.js";
 /** Parts of the cluster that write events by themselves, which is not worth a word. */
 const ITSELF = /^(leader|system|agent:|replica:|join:)|^r\d+$/;
 
+/** Only a move that encrypts a disk stays in its pool. @param {Data} data */
+const diskMove = ({ source, pool }) => (source === pool ? "encrypted" : `moved to pool ${pool}`);
+
 // Phrases that compute something; the catalog has the fixed ones.
 /** @type {Record<string, (data: Data) => string>} */
 const VMS = {
@@ -26,7 +29,8 @@ const VMS = {
   backups_deleted: (data) => `had ${counted(data.backups.length, "backup")} deleted`,
   migrating: (data) => `is migrating ${way(data)}`,
   migrated: (data) => `migrated ${way(data)}`,
-  disk_moved: (data) => `had its disk ${data.disk} moved to pool ${data.pool}`,
+  move_disk_requested: (data) => `will have its disk ${data.disk} ${diskMove(data)}`,
+  disk_moved: (data) => `had its disk ${data.disk} ${diskMove(data)}`,
   leftover: (data) => `left files${on(data.node)}, which the node will delete`,
   lost_with_node: (data) => `went down with ${nodeName(data.node_name, data.node)}, which is off`,
   node_lost: (data) =>

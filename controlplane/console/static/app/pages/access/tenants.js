@@ -14,6 +14,7 @@ import { numberOf, openForm } from "../../parts/form.js";
 import { listing, tableAnswer } from "../../parts/listing.js";
 import { ask, Dialog, openDialog } from "../../parts/overlay.js";
 import { Card, Empty } from "../../parts/page.js";
+import { showEncryption } from "./encryption.js";
 
 /** @import { Quota, TenantView } from "../../api" */
 
@@ -63,6 +64,7 @@ export function Tenants() {
           usage(tenant),
           tenant.cells?.length > 0 &&
             h("small", { class: "about" }, `In this cell; also in ${tenant.cells.join(", ")}`),
+          tenant.has_key && h("small", { class: "about" }, "Encrypts new disks"),
           tenant.share_memory && h("small", { class: "about" }, "Shares memory"),
         ],
         money(tenant.budget),
@@ -73,6 +75,11 @@ export function Tenants() {
           h(Button, { not, onClick: () => setLimits(tenant) }, "Quota"),
           h(Button, { not, onClick: () => setBudget(tenant) }, "Budget"),
           h(Button, { not, onClick: () => setSharing(tenant) }, "KSM"),
+          h(
+            Button,
+            { not: forbidden("vms:read"), onClick: () => showEncryption(tenant) },
+            "Encryption",
+          ),
           h(
             Button,
             {

@@ -8,7 +8,7 @@ import { useRead } from "../../core/read.js";
 import { remedy } from "../../core/remedies.js";
 import { place, setQuery } from "../../core/router.js";
 import { filter, searchWarning, withGroup } from "../../core/search.js";
-import { stepInWords } from "../../core/steps.js";
+import { encryptedDisk, stepInWords } from "../../core/steps.js";
 import { table } from "../../core/store.js";
 import { isEnded, progress } from "../../core/stream.js";
 import { OperationState } from "../../parts/badge.js";
@@ -144,7 +144,7 @@ function Line({ operation, moves, waits }) {
       h(
         "span",
         { class: "operation-title" },
-        `${verbOf(operation.kind)} `,
+        `${encryptedDisk(operation) ? "Encrypt a disk of" : verbOf(operation.kind)} `,
         h(Named, {
           kind: operation.target_kind,
           id: operation.target,

@@ -178,6 +178,10 @@ function Actions({ backup }) {
     const title = `Export the backup of ${name}`;
     openDialog((close) => h(ExportDialog, { title, path, command, tenant: backup.tenant, close }));
   };
+  const restoreAtCloud = async () => {
+    const { CloudMoveDialog } = await loaded(() => import("../../actions/cloud_move.js"));
+    openDialog((close) => h(CloudMoveDialog, { backup, close }));
+  };
   const browse = async () => {
     const { FilesDialog } = await loaded(() => import("./files.js"));
     openDialog((close) => h(FilesDialog, { first: backup, close }));
@@ -198,6 +202,12 @@ function Actions({ backup }) {
       : []),
     { label: "Verify", not, run: () => verify(false) },
     { label: "Verify with boot test", not, run: () => verify(true) },
+    {
+      label: "Restore at cloud…",
+      icon: "cloud",
+      not: not || forbidden("vms:export"),
+      run: restoreAtCloud,
+    },
     { label: "Export…", icon: "archive", not: forbidden("vms:export"), run: exportDisks },
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];

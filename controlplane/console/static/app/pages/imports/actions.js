@@ -9,6 +9,7 @@ import { attempt } from "../../parts/notices.js";
 import { ask, openDialog, openMenu } from "../../parts/overlay.js";
 import { planCopy } from "./copy.js";
 import { BackDialog, StartDialog } from "./handover.js";
+import { isCloud } from "./words.js";
 
 /** @import { ImportView } from "../../api" */
 /** @typedef {import("../../parts/overlay.js").Item} Item */
@@ -112,13 +113,18 @@ function confirmOff(record) {
 /** @param {ImportView} record */
 function endImport(record) {
   const key = newKey();
+  const source = table("import-source").find(record.source);
+  const cost = isCloud(source)
+    ? " The instance is not deleted, and keeps costing money: the page Clouds has its prices."
+    : "";
+  const text =
+    record.phase === "started"
+      ? "The imported VM is kept, and rollback is no longer possible. The source VM stays " +
+        "powered off."
+      : "No VM is deleted, here or at the source. A later import copies everything again.";
   ask({
     title: `End the import of ${record.name}?`,
-    text:
-      record.phase === "started"
-        ? "The imported VM is kept, and rollback is no longer possible. The source VM stays " +
-          "powered off."
-        : "No VM is deleted, here or at the source. A later import copies everything again.",
+    text: text + cost,
     verb: "End import",
     run: () => send("DELETE", `/imports/${segment(record.id)}`, undefined, { key }),
   });

@@ -11,6 +11,7 @@ import { Dialog } from "../../parts/overlay.js";
 import { ProblemBand } from "../../parts/page.js";
 import { useOrder } from "./order.js";
 import { Plan, whyNot } from "./plan.js";
+import { isCloud } from "./words.js";
 
 /** @import { Children } from "../../../vendor/ui.js" */
 /** @import { ImportView } from "../../api" */
@@ -23,7 +24,8 @@ export function StartDialog({ record, close }) {
   const [atOnce, setAtOnce] = useState(false);
   const [isOff, setOff] = useState(false);
   const [noRollback, setNoRollback] = useState(false);
-  const isVsphere = table("import-source").find(record.source)?.kind === "vsphere";
+  const source = table("import-source").find(record.source);
+  const force = isCloud(source) ? "The provider may force it off." : "It is never forced off.";
   return h(
     HandoverDialog,
     {
@@ -33,7 +35,7 @@ export function StartDialog({ record, close }) {
       options: { at_once: atOnce, confirm_off: isOff, ...(noRollback && { no_rollback: true }) },
       title: `Start imported VM ${record.name}`,
       verb: isOff || isOfFiles(record) ? "Start VM" : "Shut down source and start",
-      limitHint: "If the timeout expires, the source VM keeps running. It is never forced off.",
+      limitHint: `If the timeout expires, the source VM keeps running. ${force}`,
     },
     h(
       "p",
@@ -58,7 +60,7 @@ export function StartDialog({ record, close }) {
       checked: isOff,
       onChange: setOff,
     }),
-    isVsphere &&
+    source?.kind === "vsphere" &&
       h(CheckField, {
         label: "I accept that a rollback may be impossible",
         hint: "Only for a host that may not start the source VM again, as with an expired licence.",

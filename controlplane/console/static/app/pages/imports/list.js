@@ -18,7 +18,7 @@ import { answerOf } from "../backups/answer.js";
 import { Checked, ManyMoments } from "../backups/list.js";
 import { PictureDialog } from "../backups/picture.js";
 import { Actions } from "./actions.js";
-import { PhaseOfImport } from "./words.js";
+import { isCloud, PhaseOfImport } from "./words.js";
 
 /** @import { BackupView, ImportView } from "../../api" */
 
@@ -27,6 +27,10 @@ const NEXT = {
   copied: "Test the copy, then start the VM. A more recent copy means less downtime.",
   started: "End the import to keep this VM, or roll back to the source VM.",
   back: "The imported VM keeps its data but cannot start. Delete it to retry the import.",
+};
+/** @type {Record<string, string>} */
+const NEXT_FROM_CLOUD = {
+  copied: "Test the copy, then start the VM, which copies all data again.",
 };
 
 /** @type {Record<string, string>} */
@@ -174,5 +178,6 @@ function Advice({ record }) {
       h("div", null, sentence(advice)),
     );
   }
-  return h("div", { class: "quiet" }, NEXT[phase]);
+  const source = table("import-source").find(record.source);
+  return h("div", { class: "quiet" }, (isCloud(source) && NEXT_FROM_CLOUD[phase]) || NEXT[phase]);
 }

@@ -17,11 +17,48 @@ import { useOrder } from "./order.js";
 const PROBE = "/import-sources/actions/probe";
 /** @type {FormField} */
 const PASSWORD = { name: "password", label: "Password", type: "password", required: true };
+/** @type {FormField} */
+const TARGET = {
+  name: "target",
+  label: "Backup target for the copies",
+  type: "choice",
+  options: () => choices("backup-target"),
+};
 
 /** @param {string} url */
 const isVsphere = (url) => url.trim().startsWith("vsphere://");
 /** Name what identifies a source. @param {{url: string}} source */
 export const identityOf = ({ url }) => (isVsphere(url) ? "certificate" : "host key");
+
+export function addCloudSource() {
+  openForm({
+    title: "Add a cloud as source (preview)",
+    verb: "Add",
+    values: { cloud: choices("cloud")[0]?.value, target: choices("backup-target")[0]?.value },
+    text: "The target's vault reads the disks with the cloud's credentials, and does not store them.",
+    fields: [
+      { name: "name", label: "Name", required: true },
+      {
+        name: "cloud",
+        label: "Cloud",
+        type: "choice",
+        pointer: "/url",
+        options: () => choices("cloud"),
+      },
+      TARGET,
+    ],
+    send: ({ name, cloud, target }, key) => {
+      const url = `cloud://${cloud}`;
+      const order = {
+        name: name.trim(),
+        url,
+        target: target || choices("backup-target")[0]?.value,
+      };
+      return send("POST", "/import-sources", order, { key });
+    },
+    after: (source) => setQuery({ source: source.name, import: "" }),
+  });
+}
 
 export function addSource() {
   openForm({
@@ -41,12 +78,7 @@ export function addSource() {
         required: true,
       },
       { ...PASSWORD, when: (values) => isVsphere(values.url ?? "") },
-      {
-        name: "target",
-        label: "Backup target for the copies",
-        type: "choice",
-        options: () => choices("backup-target"),
-      },
+      TARGET,
     ],
     send: async (values, key) => {
       const target = values.target || choices("backup-target")[0]?.value;

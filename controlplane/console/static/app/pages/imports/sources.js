@@ -12,6 +12,7 @@ import { Card, Empty, Loading, ProblemBand } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
 import { answerOf } from "../backups/answer.js";
 import {
+  addCloudSource,
   addSource,
   changeDefaults,
   checkHostKey,
@@ -19,6 +20,7 @@ import {
   setPassword,
   showLine,
 } from "./source_dialogs.js";
+import { isCloud } from "./words.js";
 
 /** @import { ImportSourceView } from "../../api" */
 
@@ -30,9 +32,11 @@ export function Sources() {
   const lacksTarget = !targets.all().length && targets.state.value === "ready";
   const not = forbidden(WRITES) || (lacksTarget ? "a source needs a backup target" : "");
   const add = h(Button, { look: "primary", icon: "plus", not, onClick: addSource }, "Add source");
+  const hasCloud = may("clouds:read") && table("cloud").all().length > 0;
+  const addCloud = hasCloud && h(Button, { not, onClick: addCloudSource }, "Add cloud");
   return h(
     Card,
-    { title: "Sources", class: "import-sources", actions: may(WRITES) && add },
+    { title: "Sources", class: "import-sources", actions: may(WRITES) && [addCloud, add] },
     !data && (problem ? h(ProblemBand, { problem, retry: reload }) : h(Loading, { rows: 3 })),
     data?.items.length === 0 && h(NoSource, { lacksTarget }),
     !!data?.items.length &&
@@ -105,11 +109,14 @@ function Row({ source }) {
  */
 function itemsFor(source, imports) {
   const not = forbidden(WRITES);
-  return [
+  const login = [
     source.authorized_line
       ? { label: "Show SSH public key…", run: () => showLine(source) }
       : { label: "Set password…", not, run: () => setPassword(source) },
     { label: `Check ${identityOf(source)}…`, not, run: () => checkHostKey(source) },
+  ];
+  return [
+    ...(isCloud(source) ? [] : login),
     { label: "Networks and pool…", not, run: () => changeDefaults(source) },
     {
       label: "Remove…",
@@ -129,7 +136,7 @@ function remove(source) {
     text: source.authorized_line
       ? "The source host is not changed. Afterwards, remove the vault's key from its " +
         "authorized_keys."
-      : "The source is not changed, and its stored password is deleted.",
+      : `The source is not changed${isCloud(source) ? "" : ", and its stored password is deleted"}.`,
     verb: "Remove",
     run: () => send("DELETE", `/import-sources/${segment(source.id)}`, undefined, { key }),
   });

@@ -46,6 +46,11 @@ export function Verdict({ verdict }) {
   return h(Badge, { look, icon }, word);
 }
 
+/** @param {{url: string} | undefined} source */
+export function isCloud(source) {
+  return !!source?.url.startsWith("cloud://");
+}
+
 /** Return the power of an old guest in words. @param {string} power */
 export function powerInWords(power) {
   return power === "unknown" ? "power state unknown" : power;

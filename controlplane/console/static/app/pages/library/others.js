@@ -7,7 +7,7 @@ import { send } from "../../core/api.js";
 import { gib, mib } from "../../core/format.js";
 import { vmPath } from "../../core/router.js";
 import { forbidden, may } from "../../core/session.js";
-import { Labels } from "../../parts/badge.js";
+import { Encrypted, Labels } from "../../parts/badge.js";
 import { choices, labelsOf, numberOf, openForm } from "../../parts/form.js";
 import { networkChoices } from "../../parts/networks.js";
 import { attempt } from "../../parts/notices.js";
@@ -133,6 +133,13 @@ export const VOLUME = {
       width: "minmax(80px, 1fr)",
       order: (row) => row.pool,
       cell: (row) => row.pool,
+    },
+    {
+      id: "encrypted",
+      title: "Encryption",
+      width: "110px",
+      order: (row) => Number(row.encrypted),
+      cell: (row) => (row.encrypted ? h(Encrypted, null) : h("span", { class: "quiet" }, "none")),
     },
     {
       id: "vm",

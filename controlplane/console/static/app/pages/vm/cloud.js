@@ -1,11 +1,14 @@
 /** The parts of the page of a VM at a cloud: its instance with the price, and its serial log. */
 
 import { h, useEffect, useState } from "../../../vendor/ui.js";
+import { returnFromCloud } from "../../actions/vm.js";
 import { address, answered, headers, send } from "../../core/api.js";
 import { gib, mib, sentence } from "../../core/format.js";
 import { cloudMoney, NOT_INCLUDED } from "../../core/money.js";
 import { useRead } from "../../core/read.js";
+import { vmPath } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
+import { tables } from "../../core/store.js";
 import { Labels } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { LatestEvents } from "../../parts/events.js";
@@ -22,6 +25,7 @@ const CONTROLS = /\u001b\[[0-9;?]*[A-Za-z]|[\u0000-\u0008\u000b-\u001f]/g;
 /** @param {{row: VmRow, vm?: VmView}} props */
 export function CloudNotes({ row, vm }) {
   const fault = vm?.status.fault;
+  const original = tables.vm.rows.get(vm?.cloud?.original ?? "")?.value;
   return [
     row.cloud_as_of &&
       h(
@@ -31,7 +35,29 @@ export function CloudNotes({ row, vm }) {
         h(Ago, { at: row.cloud_as_of }),
       ),
     fault && h(Band, { look: "bad" }, sentence(fault.detail || fault.title)),
+    row.cloud_held &&
+      h(
+        Band,
+        { look: row.phase === "Running" ? "bad" : "warn" },
+        "Held: its original was freed, so this VM must stay stopped. It has the data written at " +
+          "the cloud, and is billed until you delete it.",
+      ),
+    !row.cloud_held &&
+      original?.moved_to &&
+      h(
+        Band,
+        { look: "info", actions: h(ReturnButton, { row }) },
+        "Moved here from ",
+        h("a", { href: vmPath(original) }, original.name),
+        ", which stays stopped and held. NovaCron cannot verify the boot: see the serial log.",
+      ),
   ];
+}
+
+/** @param {{row: VmRow}} props */
+export function ReturnButton({ row }) {
+  const onClick = () => returnFromCloud(row);
+  return h(Button, { not: forbidden("vms:write"), onClick }, "Return from cloud…");
 }
 
 /** @param {{vm: VmView, row: VmRow}} props */
@@ -49,6 +75,9 @@ export function InstanceTab({ vm, row }) {
   );
   const disks = cloud.disks.map(({ id, type, size_gib: size, deleted_with_vm: isDeleted }) =>
     h("div", null, `${gib(size)} ${type} ${id}`, !isDeleted && " (stays after a deletion)"),
+  );
+  const artifacts = (price?.artifacts ?? []).map(({ kind, id, size_gib: size, price: amount }) =>
+    h("div", null, `${kind} ${id}, ${gib(size)}: ${cloudMoney(amount, price?.currency)}`),
   );
   const editing = h(Button, { not: forbidden("vms:write"), onClick: () => edit(vm) }, "Edit");
   return [
@@ -82,6 +111,7 @@ export function InstanceTab({ vm, row }) {
             facts: [
               ["If running", cloudMoney(price.running, price.currency)],
               ["If stopped", cloudMoney(price.stopped, price.currency)],
+              ["Also billed", artifacts.length > 0 && artifacts],
               ["No price for", price.unpriced.join(", ")],
             ],
           }),

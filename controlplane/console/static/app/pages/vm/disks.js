@@ -6,12 +6,14 @@ import { bytes, gib } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
 import { forbidden } from "../../core/session.js";
 import { table } from "../../core/store.js";
+import { Encrypted } from "../../parts/badge.js";
 import { Button } from "../../parts/button.js";
 import { attempt } from "../../parts/notices.js";
 import { ask, openDialog } from "../../parts/overlay.js";
 import { Card, Empty, Meter } from "../../parts/page.js";
 import { Table } from "../../parts/table.js";
 import { AddDiskDialog, GrowDialog, InsertDialog, LimitDialog } from "./disk_dialogs.js";
+import { Encrypt } from "./encrypt.js";
 import { MoveDiskDialog } from "./move_disk.js";
 
 /** @import { DiskSpec, VmView } from "../../api" */
@@ -47,7 +49,12 @@ export function DisksTab({ vm }) {
       {
         key: "disks",
         title: "Disks",
-        actions: h(AddDisk, { vm, look: "primary" }),
+        actions: h(
+          "div",
+          { class: "buttons" },
+          h(Encrypt, { vm, not }),
+          h(AddDisk, { vm, look: "primary" }),
+        ),
       },
       h(Disks, { vm, not }),
     ),
@@ -70,7 +77,13 @@ function Disks({ vm, not }) {
         h("th", { scope: "row" }, disk.name),
         h("td", null, gib(disk.size_gib)),
         h("td", null, h(Origin, { disk })),
-        h("td", null, disk.pool),
+        h(
+          "td",
+          null,
+          disk.pool,
+          " ",
+          vm.status.encrypted_disks?.includes(disk.name) && h(Encrypted, null),
+        ),
         h("td", null, limits(disk.limits)),
         h(
           "td",

@@ -6,17 +6,18 @@ import { newKey, send } from "../../core/api.js";
 import { slowNow } from "../../core/clock.js";
 import { bytes, duration, fullTime, sentence } from "../../core/format.js";
 import { useRead } from "../../core/read.js";
-import { vmPath } from "../../core/router.js";
+import { vmPath, vmPathById } from "../../core/router.js";
 import { forbidden } from "../../core/session.js";
-import { stepInWords } from "../../core/steps.js";
+import { encryptedDisk, stepInWords } from "../../core/steps.js";
 import { tables } from "../../core/store.js";
 import { isEnded, progress } from "../../core/stream.js";
 import { Button } from "../../parts/button.js";
 import { attempt } from "../../parts/notices.js";
 import { Ago, Band, Meter, Words } from "../../parts/page.js";
+import { ReturnButton } from "./cloud.js";
 import { LinksDown, Unconnected } from "./nics.js";
 
-/** @import { OperationView, PeerMigrationView, Problem, ReasonView, VmRow, VmView } from "../../api" */
+/** @import { MovedView, OperationView, PeerMigrationView, Problem, ReasonView, VmRow, VmView } from "../../api" */
 
 /** A failure of the last hour can be news to those who come here because of it. */
 const NEWS_MS = 3_600_000;
@@ -43,9 +44,14 @@ const WORK = {
   "vm.standby_start": "Starting from a standby copy",
   "vm.import": "Importing",
   "vm.peer_migrate": "Migrating from another cluster",
+  "vm.cloud_migrate": "Moving to a cloud",
+  "vm.cloud_return": "Returning from a cloud",
+  "vm.encrypt": "Encrypting its disks",
   "vm.export": "Exporting its disks",
   "image.capture": "Creating an image",
 };
+
+const WITH_STEPS = new Set(["vm.peer_migrate", "vm.cloud_migrate", "vm.cloud_return"]);
 
 /** @param {{row: VmRow, vm: VmView | undefined}} props `vm` is undefined until it is read */
 export function Notes({ row, vm }) {
@@ -57,10 +63,12 @@ export function Notes({ row, vm }) {
     .filter(
       (each) => each.kind === "image.capture" && each.tenant === row.tenant && !isEnded(each),
     );
-  const last = own[0];
+  // An encryption reports the failure of its move.
+  const last = own.find((each) => !encryptedDisk(each));
   const isNews = last && slowNow.value - Date.parse(last.updated_at) < NEWS_MS;
   return [
     row.peer_migration && h(PeerMigration, { key: "peer", move: row.peer_migration }),
+    vm?.moved && h(Moved, { key: "moved", row, moved: vm.moved }),
     row.waits && h(Waits, { key: "waits", row, waits: row.waits, fault: vm?.status.fault }),
     row.phase === "Crashed" && !row.waits && h(Crashed, { key: "crashed", row, vm }),
     vm && h(Unconnected, { key: "unconnected", vm }),
@@ -71,6 +79,26 @@ export function Notes({ row, vm }) {
     isNews && last.state === "failed" && h(Failure, { key: last.id, operation: last, row }),
     isNews && last.kind === "vm.change" && h(Changed, { key: "changed", operation: last }),
   ];
+}
+
+/** @param {{row: VmRow, moved: MovedView}} props */
+function Moved({ row, moved: { cloud, vm } }) {
+  const there = vm && tables.vm.rows.get(vm)?.value;
+  return h(
+    Band,
+    { look: "info", actions: h(ReturnButton, { row }) },
+    h("strong", null, `Held for its move to cloud ${cloud}.`),
+    h(
+      "div",
+      null,
+      there && [
+        "It is ",
+        h("a", { href: vmPathById(there.id, there.name) }, there.name),
+        " there. ",
+      ],
+      "This original keeps the old disks until you delete it, and cannot be started.",
+    ),
+  );
 }
 
 /** @param {{move: PeerMigrationView}} props */
@@ -174,6 +202,7 @@ function Capture({ operation, row }) {
 function Work({ operation }) {
   const now = progress.value.get(operation.id);
   const figures = now?.progress ?? operation.progress;
+  const disk = encryptedDisk(operation);
   const cancel = () => {
     const key = newKey();
     return attempt(`Cancel ${operation.kind}`, () =>
@@ -188,8 +217,12 @@ function Work({ operation }) {
         operation.cancellable &&
         h(Button, { not: forbidden("operations:write"), onClick: cancel }, "Cancel"),
     },
-    h("span", null, WORK[operation.kind] ?? words(operation.kind)),
-    operation.kind === "vm.peer_migrate" && ` · ${stepInWords(operation.phase, operation.kind)}`,
+    h(
+      "span",
+      null,
+      disk ? `Encrypting disk ${disk}` : (WORK[operation.kind] ?? words(operation.kind)),
+    ),
+    WITH_STEPS.has(operation.kind) && ` · ${stepInWords(operation.phase, operation.kind)}`,
     now?.detail && ` · ${now.detail}`,
     h(
       "span",

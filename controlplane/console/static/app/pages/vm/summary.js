@@ -101,6 +101,7 @@ export function SummaryTab({ vm, row, relations }) {
             ["Managed", row.adoption === "watched" && "No (watched, read-only)"],
             ["Created", h(Ago, { at: vm.created_at })],
             ["ID", h("span", { class: "mono" }, vm.id)],
+            ["UUID", vm.uuid && h("span", { class: "mono" }, vm.uuid)],
           ],
         }),
       ),
@@ -179,7 +180,12 @@ function loginOf(vm, { data, isOlder }) {
 /** @param {{vm: VmView, path: string}} props */
 function Disks({ vm, path }) {
   const { disks } = vm.spec;
-  const text = disks.map((disk) => `${disk.name} ${gib(disk.size_gib)}`).join(" · ");
+  const text = disks
+    .map(
+      ({ name, size_gib }) =>
+        `${name} ${gib(size_gib)}${vm.status.encrypted_disks?.includes(name) ? ", encrypted" : ""}`,
+    )
+    .join(" · ");
   return [
     h("a", { key: "disks", href: `${path}?tab=disks` }, text || "none"),
     " ",

@@ -71,6 +71,7 @@ const PHASES = {
   Leaving: STATES.migrating,
   Standby: STATES.stopped,
   Migrated: STATES.stopped,
+  Held: STATES.stopped,
   Crashed: STATES.failed,
   Gone: STATES.failed,
   Unknown: UNKNOWN,

@@ -1,0 +1,1 @@
+"""Restores backups at clouds, and moves VMs there."""

@@ -1,0 +1,1 @@
+"""Changes the records of moves to clouds."""

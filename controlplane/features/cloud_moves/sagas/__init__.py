@@ -1,0 +1,1 @@
+"""Runs moves to clouds, and their returns."""

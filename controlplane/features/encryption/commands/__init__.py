@@ -1,0 +1,1 @@
+"""Commands for keys, and for the encryption of existing disks."""

@@ -1,0 +1,1 @@
+"""Use cases of keys, and of the encryption of existing disks."""
