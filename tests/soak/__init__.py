@@ -1,0 +1,1 @@
+"""The soak test: random users and faults on real nodes, for hours. See `docs/testing.md`."""

@@ -1,0 +1,185 @@
+"""Judges guests by what they print: each runs once, keeps its blocks, and stops only for a cause.
+
+It knows nothing of the product. Whoever stops a guest, or takes its disk back to an earlier state,
+announces that here first. Times are Unix times, since the API states what it loses as a date.
+"""
+
+from __future__ import annotations
+
+import bisect
+import threading
+from collections.abc import Callable
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from tests.soak.guest import CLOSED_PORT
+from tests.soak.history import History
+
+# Consoles are read one after another, so one migration can look like four turns.
+DOUBLE_TURNS, DOUBLE_WITHIN_S = 6, 5.0
+# Not counting the time of faults that can stall a guest.
+PAUSE_MAX_S = 45.0
+
+
+class Block(NamedTuple):
+    """The block with this number, as one boot has written it."""
+
+    boot: int
+    number: int
+
+
+EMPTY = Block(0, 0)
+# A disk must have one of these blocks, and so all that were written before it.
+Floor = tuple[Block, ...]
+
+
+@dataclass
+class Guest:
+    """``is_asked``: a request may stop it. ``lost_node``: its node has lost power in this round.
+
+    ``rewinds``: requests may take its disk back to these blocks. ``doubted``: a boot after the loss
+    of a node found only this block, which a start from a standby copy may explain.
+    """
+
+    name: str
+    last: Block = EMPTY
+    first_found: Block | None = None
+    wrote_at: float = 0.0
+    heard_at: dict[int, float] = field(default_factory=dict)
+    is_asked: bool = False
+    lost_node: bool = False
+    has_panicked: bool = False
+    rewinds: Floor = ()
+    doubted: Block | None = None
+    trail: list[tuple[float, Floor]] = field(default_factory=lambda: [(0.0, (EMPTY,))])
+    turns: list[tuple[float, tuple[str, int]]] = field(default_factory=list)
+
+    def floor_at(self, at: float) -> Floor:
+        """Return what a copy of its disk must have that was made at a time, or later."""
+        index = bisect.bisect_right(self.trail, at, key=lambda entry: entry[0])
+        return self.trail[index - 1][1]
+
+
+class Ledger:
+    """``has_migrated`` says whether a VM's QEMU has received its guest from another one."""
+
+    def __init__(self, history: History, has_migrated: Callable[[str], bool]) -> None:
+        self.guests: dict[str, Guest] = {}
+        self.has_migrated = has_migrated
+        self._history = history
+        self._parents: dict[int, Block] = {}
+        self._promised: dict[str, Floor] = {}
+        self._stalls: list[tuple[float, float]] = []
+        self._lock = threading.RLock()
+
+    def guest(self, vm_id: str) -> Guest:
+        return self.guests.setdefault(vm_id, Guest(vm_id))
+
+    def descends(self, found: Block, floor: Floor) -> bool:
+        while not any(found.boot == old.boot and found.number >= old.number for old in floor):
+            if found.boot not in self._parents:
+                return False
+            found = self._parents[found.boot]
+        return True
+
+    # What users and faults announce.
+
+    def may_stop(self, vm_id: str, at: float, rewinds: Floor = ()) -> None:
+        with self._lock:
+            guest = self.guest(vm_id)
+            guest.is_asked, guest.rewinds = True, guest.rewinds + rewinds
+            guest.trail.append((at, (guest.last, *guest.rewinds)))
+
+    def runs_again(self, vm_id: str) -> None:
+        """End what ``may_stop`` has allowed."""
+        with self._lock:
+            guest = self.guest(vm_id)
+            guest.is_asked, guest.rewinds = False, ()
+
+    def may_stall(self, since: float, until: float) -> None:
+        self._stalls.append((since, until))
+
+    def promise(self, name: str, floor: Floor) -> None:
+        """Say what the first boot of a VM that is yet to be created must find."""
+        self._promised[name] = floor
+
+    def identify(self, vm_id: str, name: str) -> None:
+        with self._lock:
+            guest = self.guest(vm_id)
+            guest.name = name
+            if guest.first_found is not None and name in self._promised:
+                floor = self._promised.pop(name)
+                if not self.descends(guest.first_found, floor):
+                    self._fail(guest, f"began with {guest.first_found}, and lacks {floor}")
+
+    # What guests print.
+
+    def wrote(self, vm_id: str, node: str, block: Block, parent: Block, at: float) -> None:
+        with self._lock:
+            guest = self.guest(vm_id)
+            self._take_turn(guest, (node, block.boot), at)
+            if block.boot not in self._parents:
+                self._parents[block.boot] = parent
+                self._booted(vm_id, node, parent)
+            elif block.boot != guest.last.boot or block.number <= guest.last.number:
+                return  # A late line of the previous node.
+            elif (pause_s := self._unexplained_s(guest.wrote_at, at)) > PAUSE_MAX_S:
+                self._fail(guest, f"stood still for {pause_s:.0f} s without a cause")
+            guest.last, guest.wrote_at = block, at
+            guest.trail.append((at, (block, *guest.rewinds)))
+
+    def complained(self, vm_id: str, boot: int, text: str) -> None:
+        guest = self.guest(vm_id)
+        if boot in self._parents and self.has_migrated(vm_id):
+            # Its memory may be spoiled. It is silent now, and its next boot reads the disk again.
+            self._history.note(f"{guest.name} {text} after a migration")
+        else:
+            self._fail(guest, text)
+
+    def heard(self, vm_id: str, port: int, at: float) -> None:
+        guest = self.guest(vm_id)
+        guest.heard_at[port] = at
+        if port == CLOSED_PORT:
+            self._fail(guest, f"was reached on the closed port {port}")
+
+    def panicked(self, vm_id: str, node: str) -> None:
+        """Excuse the next boot of a guest that has migrated. Its QEMU may be gone already."""
+        guest = self.guest(vm_id)
+        nodes = {node, *(earlier for _, (earlier, boot) in guest.turns if boot == guest.last.boot)}
+        guest.has_panicked = len(nodes) > 1
+
+    def _take_turn(self, guest: Guest, speaker: tuple[str, int], at: float) -> None:
+        if guest.turns and guest.turns[-1][1] == speaker:
+            return
+        guest.turns = [*guest.turns[1 - DOUBLE_TURNS :], (at, speaker)]
+        if len(guest.turns) == DOUBLE_TURNS and at - guest.turns[0][0] < DOUBLE_WITHIN_S:
+            self._fail(guest, f"runs twice: it writes on {guest.turns[-2][1][0]} and {speaker[0]}")
+
+    def _booted(self, vm_id: str, node: str, found: Block) -> None:
+        guest = self.guest(vm_id)
+        self._history.note(f"{guest.name} has booted on {node}, at block {found.number}", "boots")
+        has_panicked, guest.has_panicked = guest.has_panicked, False
+        if guest.first_found is None:
+            guest.first_found = found
+            return
+        if not (guest.is_asked or guest.lost_node):
+            # A guest that resets itself keeps its QEMU. One that panics is restarted in a new one.
+            if has_panicked or self.has_migrated(vm_id):
+                self._history.note(f"{guest.name} had crashed", "spoiled guests")
+            else:
+                self._fail(guest, "was restarted without a cause")
+        if self.descends(found, (guest.last, *guest.rewinds)):
+            return
+        if guest.lost_node and guest.doubted is None:
+            guest.doubted = found
+        else:
+            self._fail(guest, f"has lost blocks: it found {found}, after it wrote {guest.last}")
+
+    def _unexplained_s(self, since: float, until: float) -> float:
+        if until - since <= PAUSE_MAX_S:
+            return until - since
+        overlaps = (min(end, until) - max(start, since) for start, end in self._stalls)
+        return until - since - sum(max(0.0, overlap) for overlap in overlaps)
+
+    def _fail(self, guest: Guest, text: str) -> None:
+        self._history.fail(f"{guest.name} {text}", guest.name)

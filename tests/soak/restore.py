@@ -1,0 +1,47 @@
+"""Loses etcd while users work, and restores the control plane as its manual says."""
+
+from __future__ import annotations
+
+import tempfile
+from pathlib import Path
+
+from tests.lab.faults import disaster
+from tests.lab.layout import LabError
+from tests.soak.cell import Cell
+
+BACKUP_AGE_S = 60.0
+
+
+def lose_and_restore(cell: Cell) -> None:
+    with tempfile.TemporaryDirectory() as directory:
+        backup = Path(directory, "cluster.backup")
+        backup.write_bytes(b"".join(cell.api.cluster.download_backup()))
+        cell.history.note("the control plane is backed up")
+        cell.history.sleep(BACKUP_AGE_S)
+        cell.history.note("fault: etcd is lost", "restores of the control plane")
+        disaster.lose_etcd(cell.lab)
+        restored = disaster.restore(cell.lab, backup)
+    if restored.returncode != 0:
+        raise LabError(f"the restore has failed: {restored.stderr}")
+    cell.lab.start_replicas()
+
+
+def review(cell: Cell) -> None:
+    """Recover the newer VMs, note the retained files, and confirm."""
+    cluster = cell.api.cluster
+
+    def recovering() -> list[str]:
+        restore = cluster.get().restore
+        return [f"the restore waits for {restore.waits_for}"] if restore.recovering else []
+
+    def unrecovered() -> list[str]:
+        recovery = cluster.recover_vms()
+        if recovery.items:
+            cell.history.note(f"recovery: {recovery.items}")
+        return [f"{name} is not recovered" for name in recovery.remaining]
+
+    cell.require(recovering)
+    cell.require(unrecovered, limit_s=60)
+    cell.retained.update(file.name for file in cluster.get_restore_review_files().items)
+    cell.history.note(f"the restore has retained {sorted(cell.retained)}")
+    cluster.confirm_restore()

@@ -1,0 +1,141 @@
+"""The soak test's ledger fails a run for each harm to a guest that nobody has announced."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+
+from tests.lab.layout import REPOSITORY
+from tests.soak.guest import CLOSED_PORT, OPEN_PORT
+from tests.soak.history import History
+from tests.soak.ledger import EMPTY, Block, Ledger
+from tests.soak.planted import BUGS
+
+VM, CLONE = "vm-1", "vm-2"
+
+
+class Story:
+    """A guest whose boot 1 has written the blocks 1 to 10 on n1, at the times 1 to 10."""
+
+    def __init__(self):
+        self.history, self.has_migrated = History(io.StringIO()), False
+        self.ledger = Ledger(self.history, lambda vm_id: self.has_migrated)
+        self.guest = self.ledger.guest(VM)
+        for number in range(1, 11):
+            self.write(number, at=number)
+
+    def write(self, number, at, node="n1"):
+        self.ledger.wrote(VM, node, Block(1, number), EMPTY, at)
+
+    def boot(self, found, boot=2, vm_id=VM, at=20):
+        self.ledger.wrote(vm_id, "n1", Block(boot, found.number + 1), found, at)
+
+
+@pytest.fixture
+def story():
+    return Story()
+
+
+@pytest.mark.parametrize(
+    ("cause", "found", "failure"),
+    [
+        ("", 10, "restarted without a cause"),
+        ("request", 10, ""),
+        ("request", 11, ""),
+        ("request", 9, "has lost blocks"),
+        ("revert", 5, ""),
+        ("revert", 4, "has lost blocks"),
+        ("finished revert", 10, "restarted without a cause"),
+        ("migration", 10, ""),
+        ("migration", 9, "has lost blocks"),
+        ("power", 10, ""),
+    ],
+)
+def test_a_boot_needs_a_cause_and_all_acknowledged_blocks(story, cause, found, failure):
+    if cause in ("request", "revert", "finished revert"):
+        story.ledger.may_stop(VM, 11, story.guest.floor_at(5.5) if "revert" in cause else ())
+    if cause == "finished revert":
+        story.ledger.runs_again(VM)
+    story.has_migrated, story.guest.lost_node = cause == "migration", cause == "power"
+
+    story.boot(Block(1, found))
+
+    assert failure in story.history.failure
+    assert bool(story.history.failure) == bool(failure)
+
+
+@pytest.mark.parametrize(("node", "fails"), [("n2", False), ("n1", True)])
+def test_only_a_migration_excuses_a_panic(story, node, fails):
+    story.ledger.panicked(VM, node)
+
+    story.boot(Block(1, 10))
+
+    assert bool(story.history.failure) == fails
+
+
+def test_blocks_that_a_lost_node_has_taken_await_an_explanation(story):
+    story.guest.lost_node = True
+
+    story.boot(Block(1, 7))
+
+    assert (story.guest.doubted, story.history.failure) == (Block(1, 7), "")
+
+
+def test_a_disk_from_before_a_revert_does_not_count_for_its_higher_numbers(story):
+    story.ledger.may_stop(VM, 11, story.guest.floor_at(3))
+    story.boot(Block(1, 3))
+    story.ledger.runs_again(VM)
+    story.ledger.may_stop(VM, 21)
+
+    story.boot(Block(1, 10), boot=3, at=30)
+
+    assert "has lost blocks" in story.history.failure
+
+
+@pytest.mark.parametrize(("found", "fails"), [(6, False), (5, True)])
+def test_a_clone_has_what_was_written_before_its_request(story, found, fails):
+    story.ledger.promise("copy", story.guest.floor_at(6))
+    story.boot(Block(1, found), vm_id=CLONE)
+
+    story.ledger.identify(CLONE, "copy")
+
+    assert bool(story.history.failure) == fails
+
+
+@pytest.mark.parametrize(("nodes", "fails"), [("212222", False), ("212121", True)])
+def test_a_guest_that_writes_on_two_nodes_in_turn_runs_twice(story, nodes, fails):
+    for step, node in enumerate(nodes):
+        story.write(11 + step, at=10.5 + step / 2, node=f"n{node}")
+
+    assert ("runs twice" in story.history.failure) == fails
+
+
+@pytest.mark.parametrize(("fault_s", "fails"), [(20, False), (10, True)])
+def test_a_long_pause_needs_a_fault(story, fault_s, fails):
+    story.ledger.may_stall(20, 20 + fault_s)
+
+    story.write(11, at=70)
+
+    assert ("stood still" in story.history.failure) == fails
+
+
+@pytest.mark.parametrize(("boot", "fails"), [(1, False), (2, True)])
+def test_only_a_new_boot_of_a_migrated_guest_proves_a_loss(story, boot, fails):
+    story.has_migrated = True
+
+    story.ledger.complained(VM, boot, "lacks 1 blocks")
+
+    assert bool(story.history.failure) == fails
+
+
+@pytest.mark.parametrize(("port", "fails"), [(OPEN_PORT, False), (CLOSED_PORT, True)])
+def test_a_closed_port_must_stay_silent(story, port, fails):
+    story.ledger.heard(VM, port, 11)
+
+    assert bool(story.history.failure) == fails
+
+
+@pytest.mark.parametrize("bug", BUGS.values(), ids=BUGS)
+def test_each_planted_bug_still_fits_the_product(bug):
+    assert (REPOSITORY / bug.file).read_text().count(bug.old) == 1
