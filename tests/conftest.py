@@ -54,6 +54,7 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("novacron")
     group.addoption("--long", action="store_true", help="run the long tests, and only them")
     group.addoption("--machines", action="store_true", help="run the stories on full machines")
+    group.addoption("--account", type=Path, metavar="FILE", help="run a round trip at that cloud")
     group.addoption("--debian", type=int, choices=(12, 13), default=13, help="of these machines")
     group.addoption("--rotations", type=int, default=30, help="of snapshots on these machines")
     group.addoption("--keep-machines", action="store_true", help="leave them running at the end")
@@ -120,7 +121,7 @@ def _on_virtual_clock(test: Callable[..., Any]) -> Callable[..., None]:
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
-    wanted = {mark: bool(config.getoption(mark)) for mark in ("long", "machines")}
+    wanted = {mark: bool(config.getoption(mark)) for mark in ("long", "machines", "account")}
     shard: tuple[int, int] | None = config.getoption("shard")
     done = _done(config)
     chosen: list[pytest.Item] = []

@@ -57,10 +57,11 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.health",
         "shared",
     ),
-    # The interface of providers with its adapters, name maps, and what VMs there cost.
+    # The processes that call providers, name maps, and what VMs there cost.
     "controlplane/features/clouds": (
         # Pure: what a VM holds, and which names a tenant may use.
         "controlplane.commands.holdings",
+        "controlplane.commands.object_names",
         "controlplane.commands.shared_objects",
         "controlplane.crypto.encryption",
         "controlplane.features.costs.prices",
@@ -97,8 +98,16 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.telemetry.exporter",
         "shared",
     ),
-    # Decrypts the password of a source.
+    # Pure: what may move. The simulated vault and cloud are connected here.
+    "controlplane/features/cloud_moves": (
+        "controlplane.commands",
+        "controlplane.features.backups",
+        "controlplane.features.clouds",
+        "shared",
+    ),
+    # Decrypts the password of a source, or the credentials of its cloud.
     "controlplane/features/imports": (
+        "controlplane.features.clouds.secret",
         "controlplane.crypto.encryption",
         "controlplane.crypto.seeds",
         "controlplane.state.cluster_state",
@@ -224,7 +233,9 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/commands": (
         # Pure: prices, and what VMs at clouds cost and are mapped to.
         "controlplane.features.costs.prices",
-        *(f"controlplane.features.clouds.{m}" for m in ("billing", "mapping", "port", "tags")),
+        *(f"controlplane.features.clouds.{m}" for m in ("billing", "mapping", "tags")),
+        # Pure: what may move to a cloud, and when its original may run again.
+        "controlplane.features.cloud_moves.rules",
         # Pure: whether a backup is unusual.
         "controlplane.features.backups.anomaly",
         # Pure: what becomes of guests in an update or a shutdown.
@@ -387,6 +398,13 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.state.cluster_state",
         "shared",
     ),
+    # The port to key servers, their protocol, and its adapter.
+    "controlplane/features/encryption": (
+        "controlplane.images.addresses",
+        "controlplane.images.settings",
+        "controlplane.outbound.http_client",
+        "shared",
+    ),
     # Days are made of history, and their room of the scheduler's snapshot.
     "controlplane/features/ledger": (
         "controlplane.ports.ledger",
@@ -444,6 +462,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # TPM states that nodes and vaults send, and the environments of containers.
         "controlplane.crypto.encryption",
         "controlplane.crypto.seeds",
+        # The copy of a VM's record, which a move to a cloud reads back from its node.
+        "controlplane.cluster_backup.record_copies",
         # The logic and ports of features, for the features' own sagas.
         "controlplane.features",
         "controlplane.ports",
@@ -543,6 +563,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # Where it is installed, ``up`` runs a whole cell.
         "standalone",
     ),
+    # Also installed alone, as ``novacron_kubernetes``.
+    "controlplane/cli/kubernetes": ("sdk",),
     "vault": ("shared",),
     # Wiring: a control plane and agents on one machine.
     "standalone": ("agent", "controlplane", "sdk", "shared", "vault"),

@@ -13,10 +13,11 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/transport/grpc_channel.py": "a stream as a Channel, for both sides",
     },
     "libvirt": {"agent/libvirt/": "the one driver of libvirt"},
-    "boto3": {"controlplane/features/clouds/providers/aws.py": "loaded only in a child process"},
-    "botocore": {"controlplane/features/clouds/providers/aws.py": "the same"},
+    "boto3": {"shared/providers/aws_calls.py": "loaded only in a child process"},
+    "botocore": {"shared/providers/aws": "the same"},
     "cel_expr_python": {"controlplane/rules/expression.py": "the language of placement rules"},
     "time": {
+        "controlplane/cli/kubernetes/": "a program of its own, which times its Lease and back-offs",
         "controlplane/cli/cluster/roll/supervisor.py": "a program of its own, which times a lease",
         "novacron_watchdog/host.py": "the adapter of the daemon's clock",
         "controlplane/cli/vm/any_cell.py": "measures how near the cells are",
@@ -46,6 +47,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/bucket/": "the same, in an engine",
         "vault/importer/": "the same, on another machine",
         "vault/vsphere/": "the same, beside the vault",
+        "vault/clouds/": "the same",
         "standalone/programs.py": "looks after processes, without a loop",
         "standalone/up.py": "the same",
         "standalone/service.py": "the same",
@@ -53,6 +55,7 @@ RESERVED: dict[str, dict[str, str]] = {
     "uuid": {
         "shared/runtime/ids.py": "UUIDv5 is a hash: nothing is drawn",
         "controlplane/features/ovn/rows.py": "the same",
+        "shared/providers/openstack_images.py": "the same",
         "controlplane/features/sign_on/ldapsearch.py": "formats a directory's id",
         "agent/libvirt/node/identity.py": "parses the firmware's UUID",
         "agent/__main__.py": "the incarnation of a process",
@@ -60,6 +63,8 @@ RESERVED: dict[str, dict[str, str]] = {
         "standalone/simulated": "the incarnations of what shares this process",
     },
     "threading": {
+        "agent/pool_checks.py": "the doctor does not wait for a file server that is down",
+        "controlplane/cli/kubernetes/": "the SDK blocks, and one object must delay no other",
         "controlplane/cli/cluster/roll/supervisor.py": "blocked output must not delay a signal",
         "novacron_watchdog/host.py": "a write to a hung disk must not block the daemon",
         "controlplane/cli/terraform/": "Terraform makes several calls at once, and each blocks",
@@ -97,6 +102,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "vault/": "its threads wait for engines",
     },
     "secrets": {
+        "controlplane/cli/kubernetes/lease.py": "a holder's identity must equal no other",
         "controlplane/cli/cluster/roll/command.py": "a terminal's id must equal no other",
         "controlplane/cli/terraform/journal.py": "an idempotency key must equal no other",
         "standalone/demo/command.py": "other users of the machine must not guess the password",
@@ -108,6 +114,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
+        "controlplane/cli/kubernetes/": "connects to the Kubernetes API; a Lease names its host",
         "novacron_watchdog/": "heartbeats are datagrams, and the daemon has no asyncio",
         "agent/copying/": "copy processes speak to each other, and to the root unit",
         "controlplane/cli/vm/any_cell.py": "measures how near the cells are",
@@ -139,11 +146,13 @@ RESERVED: dict[str, dict[str, str]] = {
     },
     "opentelemetry": {"controlplane/features/traces/otlp.py": "loaded only while traces are on"},
     "ssl": {
+        "controlplane/cli/kubernetes/kubeconfig.py": "trusts the CA of a kubeconfig",
         "controlplane/outbound/cells/tls_cells.py": "other cells have certificates",
         "controlplane/features/traces/": "a collector has a certificate",
         "controlplane/features/certificate/": "serves the public certificate, and verifies its CA",
         "sdk/connection.py": "repeats a handshake without SNI",
         "controlplane/features/webhooks/": "webhooks and sinks have certificates",
+        "controlplane/features/encryption/": "key servers have certificates",
         "shared/transport/client_tls.py": "makes the contexts of all who connect to others",
         "agent/relay/": "relay processes speak TLS without gRPC, which takes long to load",
         "shared/relay/": "the same",
@@ -162,6 +171,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "shared/transport/joining.py": "trusts the CA that a token names, and nobody before",
     },
     "subprocess": {
+        "controlplane/cli/kubernetes/kubeconfig.py": "runs a kubeconfig's credential plugin",
         "controlplane/cli/cluster/roll/": "runs the user's commands for a rolling update",
         "agent/bridge_firewall.py": "a command for root, which runs iptables",
         "agent/containers/initrds.py": "part of a command for root; it runs apt and dpkg-deb",

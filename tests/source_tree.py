@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ast
+import gc
 import re
 from collections.abc import Iterator, Mapping, Set
 from functools import cache
@@ -47,7 +48,10 @@ def text(file: str) -> str:
 
 @cache
 def tree(file: str) -> ast.Module:
-    return ast.parse(text(file))
+    parsed = ast.parse(text(file))
+    # The trees have millions of nodes, which each full collection would visit again.
+    gc.freeze()
+    return parsed
 
 
 @cache

@@ -26,6 +26,7 @@ DRAWS: dict[str, str] = {
     "agent/__main__.py": "the agent's wiring",
     "agent/libvirt/storage/ceph_pool.py": "temporary names in a real Ceph pool",
     "agent/libvirt/storage/ceph_worker.py": "the same",
+    "agent/libvirt/storage/luks_header.py": "data keys and salts of real encrypted files",
     "controlplane/__main__.py": "a replica's wiring",
     "controlplane/cli/main.py": "the command line's wiring",
     "controlplane/store/etcd_pool.py": "``connect`` wires the store; only for jitter",
@@ -47,6 +48,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "check_capacity": "is a step of the use cases that add or grow disks",
     "check_expiries": "finds issues in the scope of ``list_findings``",
     "check_growth": "is a step of ``change_vm``",
+    "check_keys": "finds issues in the scope of ``list_findings``",
     "check_names": "is a step of ``list_vms``",
     "check_recovery": "finds issues in the scope of ``list_findings``",
     "checked_undelete": "the undeletes of VMs and volumes call it",
@@ -59,6 +61,7 @@ CALLED_BY_USE_CASES: dict[str, str] = {
     "followed": "continues what ``start`` has let begin",
     "get_item": "the permission depends on the resource's kind",
     "complete_login": "is a way of ``open_session``",
+    "lack_of_space": "is a step of moving and encrypting disks",
     "list_items": "the permission depends on the resource's kind",
     "revert_and_restart": "is a way of ``revert_vm``",
     "open_own_session": "is a way of ``open_session``",
@@ -104,7 +107,12 @@ UNCHECKED: dict[str, str] = {
     "with_stop_warnings": "hands the principal to the features' functions",
 }
 # Where the date comes from.
-DATES = {"shared/runtime/clock.py", "controlplane/cli/core/terminal.py"}
+DATES = {
+    # Kubernetes wants times in conditions, Events and Leases; the controller reads none.
+    "controlplane/cli/kubernetes/kube_api.py",
+    "shared/runtime/clock.py",
+    "controlplane/cli/core/terminal.py",
+}
 # Giving way between bounded pieces of work is fine; waiting by turning round and round is not.
 TURNS_IN_A_LOOP: dict[str, str] = {}
 PURE_IMPORTS = {
@@ -291,6 +299,7 @@ def test_only_wiring_reads_the_environment() -> None:
         "agent/containers/initrds.py",
         "agent/containers/__main__.py",
         "controlplane/__main__.py",
+        "controlplane/cli/kubernetes/__main__.py",
         "controlplane/cli/main.py",
         # systemd passes the watchdog's descriptor, and its own socket.
         "novacron_watchdog/__main__.py",

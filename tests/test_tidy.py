@@ -48,7 +48,7 @@ UNFINISHED = re.compile(
 # Traces of the machine that the code was written on; a path in a backup has a partition's number.
 PLACES = re.compile(r"(?<![\w.])/(?:wo" + r"rk|tmp/w)(?:/|\b)|(?<!/\d)/home/\w+/|/root/\.")
 REGISTRIES = re.compile(
-    r"\b(?:[\w-]+\.)*(?:artifactory|nexus|jfrog|devpi|pypi\.org|pythonhosted|docker\.io|"
+    r"\b(?:artifactory|nexus|jfrog|devpi|pypi\.org|pythonhosted|docker\.io|"
     r"ghcr\.io|quay\.io)\b",
     re.IGNORECASE,
 )
@@ -89,12 +89,14 @@ ENTRY_POINTS = {
     "agent.relay.serve_export",
     "agent.relay.spare",
     "controlplane.__main__",
+    "controlplane.cli.kubernetes.__main__",
     "controlplane.cli.main",
     "controlplane.cli.start",
     "controlplane.features.clouds.providers.worker",
     "novacron_watchdog.__main__",
     "controlplane.images.oci.converter",
     "vault.__main__",
+    "vault.clouds.__main__",
     "vault.engine.run",
     "vault.vsphere.__main__",
     # A vault sends the first to an import source, where it loads the second.

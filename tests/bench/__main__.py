@@ -44,9 +44,11 @@ from tests.bench.api import bench_api, bench_limits, bench_login, bench_replicas
 from tests.bench.backup_files import bench_files
 from tests.bench.buckets import bench_bucket
 from tests.bench.cells import bench_cells, bench_peers, bench_recovery
-from tests.bench.clouds import bench_clouds
+from tests.bench.clouds import bench_cloud_copy, bench_clouds
 from tests.bench.containers import bench_containers
+from tests.bench.encryption import bench_encryption
 from tests.bench.importing import bench_import, bench_vsphere
+from tests.bench.kubernetes import bench_kubernetes
 from tests.bench.maintenance import bench_roll
 from tests.bench.policies import bench_rules
 from tests.bench.result import BenchResult, none
@@ -57,10 +59,12 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "api": bench_api.run,
     "replicas": bench_replicas.run,
     "apply": bench_apply.run,
+    "kubernetes": bench_kubernetes.run,
     "login": bench_login.run,
     "limits": bench_limits.run,
     "cells": bench_cells.run,
     "clouds": bench_clouds.run,
+    "cloud-copy": bench_cloud_copy.run,
     "rules": bench_rules.run,
     "console": bench_console.run,
     "applier": bench_applier.run,
@@ -85,6 +89,7 @@ BENCHES: dict[str, Callable[[], list[BenchResult]]] = {
     "bucket": bench_bucket.run,
     "storage": bench_storage.run,
     "pools": bench_pools.run,
+    "encryption": bench_encryption.run,
     "peers": bench_peers.run,
     "recovery": bench_recovery.run,
     "import": bench_import.run,

@@ -16,8 +16,8 @@ from urllib.parse import urlsplit
 import msgspec
 
 from controlplane.features.alerts.settings import AlertSettings
-from controlplane.features.clouds.port import Account
 from controlplane.store import keys
+from shared.parts.cloud_instance import Account
 from standalone import simulated
 from tests.integration.replica_api import new_vm, until
 from tests.integration.world import World, new_world

@@ -106,10 +106,7 @@ def test_replica_imports_unused_features_later_with_the_same_result() -> None:
     modules, digest = ended.stdout.splitlines()
     inner = {name.split(".", 2)[2] for name in modules.split() if name.count(".") > 2}
 
-    assert {name for name in inner if name.partition(".")[0] not in ALWAYS} == {
-        "backups.tls_calls",
-        "clouds.settings",
-    }
+    assert {name for name in inner if name.partition(".")[0] not in ALWAYS} == {"backups.tls_calls"}
     assert digest == hashlib.sha256(to_json(build_document("1", ROUTES))).hexdigest()
 
 

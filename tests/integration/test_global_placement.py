@@ -41,3 +41,25 @@ async def test_vm_is_planned_and_created_in_the_cell_with_a_label() -> None:
         assert (code, "web-1 created: Running on rome" in text) == (Exit.OK, True), text
         assert [vm.name for vm in await rome.vms()] == ["web-1"]
         assert (await create(""))[0] == Exit.CONFLICT
+
+
+async def test_cell_without_the_tenants_key_is_passed_over() -> None:
+    async with AsyncExitStack() as stack:
+        lab = Lab(stack)
+        for name in ("berlin", "rome"):
+            await lab.start(name)
+        await lab.join("rome")
+        await done(lab.hub.api, "PATCH", "/cells/rome", {"labels": {"region": "eu"}})
+        await done(lab.hub.api, "POST", "/tenants", {"name": "web"})
+        await done(lab.hub.api, "PATCH", "/tenants/web", {"cells": ["rome"]})
+        await done(lab.hub.api, "POST", "/tenants/web/key", {})
+        token = await lab.user("ada", "*")
+        rome = await lab.client(token, "rome")
+        await has_status(rome, "/tenants/web", 200)
+        create = f"--tenant web {CREATE} --cell-label region=eu".split()
+
+        ran = await novacron(lab.hub, *create, token=token)
+        assert "rome: its disks would be in clear" in ran.errors
+        await done(lab.cells["rome"].api, "POST", "/tenants/web/key", {})
+        ran = await novacron(lab.hub, *create, token=token)
+        assert ran.code == Exit.OK, ran.errors

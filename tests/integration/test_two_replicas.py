@@ -67,6 +67,19 @@ async def test_a_refusal_is_the_leaders_own_and_a_key_holds_everywhere(world: Wo
         assert read.headers["etag"] == patched.headers["etag"]
 
 
+async def test_latest_state_of_a_vm_is_refused_without_etcd() -> None:
+    async with new_world(SHORT_LEASE) as world, follower(world) as (_, api):
+        await world.api.create("web", power="stopped")
+        assert (await api.send("GET", "/api/v1/vms/web", latest="true")).json()["uuid"]
+        world.etcd.kill(0)
+
+        async def is_refused() -> bool:
+            return (await api.send("GET", "/api/v1/vms/web", latest="true")).status_code == 503
+
+        await until(is_refused, "the refusal")
+        assert (await api.send("GET", "/api/v1/vms/web")).status_code == 200
+
+
 async def test_events_go_on_at_the_other_replica(world: World) -> None:
     async with follower(world) as (_, api):
         before = (await world.api.send("GET", "/api/v1/events")).json()["revision"]

@@ -32,6 +32,7 @@ from tests.contract.agent_guest import ensure_agent_guest
 from tests.lab import configs, etcd, layout, machine, network, ovn_node, runtime, signals, state
 from tests.lab.api import LabApi
 from tests.lab.capabilities import restore_capabilities
+from tests.lab.commands import run
 from tests.lab.configs import CELL_DIR, Replica
 from tests.lab.etcd import Member
 from tests.lab.guests.container_artefacts import container_artefacts
@@ -62,13 +63,14 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     ``disk_leases``: virtlockd runs on each node, as the role ``agent`` has it with a shared pool.
     ``previous`` names replicas, and nodes whose agents, begin as the previous release.
     ``webhook``: the ``host:port`` to which replicas may send alerts. ``collector``: the URL to
-    which they export traces.
+    which they export traces. ``cloud_hosts``: the providers that they and the vault may call.
     ``vault``: a machine that keeps backups belongs to the cell. ``guest_agent``: the tiny guest has
     a qemu-guest-agent (`tests/contract/agent_guest.py`). ``ovn``: the nodes have Open vSwitch and
     ovn-controller, for overlay networks, and their bridge for guests is the uplink ``UPLINK``.
     ``containers``: the nodes have the artefacts of container VMs, instead of the tiny guest's.
     ``watchdogs``: the nodes run novacron-watchdog (`tests/lab/watchdog`). ``arbiter``: so does a
-    machine that has the last etcd member, and no libvirtd.
+    machine that has the last etcd member, and no libvirtd. ``shared_pool_gib``: the shared pool is
+    a file system of that size, which only the nodes have mounted.
     """
 
     nodes: int = 3
@@ -81,12 +83,14 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     previous: frozenset[str] = frozenset()
     webhook: str = ""
     collector: str = ""
+    cloud_hosts: tuple[str, ...] = ()
     vault: bool = False
     guest_agent: bool = False
     ovn: bool = False
     containers: bool = False
     watchdogs: bool = False
     arbiter: bool = False
+    shared_pool_gib: int = 0
 
     def check(self) -> None:
         """Raise LabError for a size that the lab cannot have."""
@@ -269,7 +273,7 @@ class Lab:
                 for node in self.nodes:
                     node.start_agent(self.link, self.release_of(node.name))
                 if self.plan.vault:
-                    self.vault.start(self.state(), self.link)
+                    self.vault.start(self.state(), self.link, self.plan.cloud_hosts)
                 self.wait_for_nodes()
 
     def _guest(self) -> Path:
@@ -294,7 +298,7 @@ class Lab:
             for i in range(self.plan.nodes)
         )
         self._issue_certificates()
-        _make_shared_pool()
+        _make_shared_pool(self.plan.shared_pool_gib)
         for node in self.nodes:
             node.prepare()
             configs.give_qemu_certificates(node)
@@ -327,6 +331,7 @@ class Lab:
     def _write_replica(self, replica: Replica) -> None:
         endpoints = [member.endpoint for member in self.members]
         configs.write_replica(replica, endpoints, self.plan.webhook, self.plan.collector)
+        configs.allow_clouds(replica.config_file, self.plan.cloud_hosts)
 
     def _start_replica(self, replica: Replica) -> None:
         self.link.start(_replica_program(replica, self.release_of(replica.name)))
@@ -405,11 +410,15 @@ def require_able(more_commands: tuple[str, ...] = ()) -> None:
         raise LabError(f"{error}: is libvirt-daemon-system installed?") from error
 
 
-def _make_shared_pool() -> None:
+def _make_shared_pool(size_gib: int) -> None:
     qemu = pwd.getpwnam(layout.QEMU_USER)
     layout.SHARED_POOL_DIR.mkdir()
     layout.SHARED_POOL_DIR.chmod(0o711)
     os.chown(layout.SHARED_POOL_DIR, qemu.pw_uid, qemu.pw_gid)
+    if size_gib:
+        options = f"root_owner={qemu.pw_uid}:{qemu.pw_gid},lazy_journal_init=1"
+        image = str(layout.SHARED_POOL_IMAGE)
+        run("mke2fs", "-t", "ext4", "-m", 0, "-N", 4096, "-E", options, image, f"{size_gib}G")
 
 
 def _replica_program(replica: Replica, release: Release) -> Program:

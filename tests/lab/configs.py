@@ -179,6 +179,16 @@ def write_replica(
     os.chown(directory, REPLICA_UID, REPLICA_UID)
 
 
+def allow_clouds(config_file: Path, hosts: Sequence[str]) -> None:
+    """Let a replica or a vault call providers; only on this machine without TLS."""
+    if hosts:
+        allow_http = all(host.startswith("127.0.0.1:") for host in hosts)
+        with config_file.open("a") as file:
+            file.write(
+                f"\n[clouds]\nhosts = {_toml(list(hosts))}\nallow_http = {_toml(allow_http)}\n"
+            )
+
+
 def write_agent(
     node: LightNode,
     replicas: Sequence[Replica],
@@ -235,6 +245,6 @@ def _hand_over(sources: Sequence[Path], target: Path, uid: int) -> dict[str, Pat
     return copies
 
 
-def _toml(value: str | Path | list[str]) -> str:
-    """Return a TOML string or list; JSON's notation is TOML's, too."""
+def _toml(value: str | Path | bool | list[str]) -> str:
+    """Return a TOML value; JSON's notation is TOML's, too."""
     return json.dumps(str(value) if isinstance(value, Path) else value)

@@ -56,6 +56,8 @@ KEPT_LOG_DIR = CACHE_DIR / "lab" / f"logs{_NUMBER}"
 
 # The directory behind every node's pool "shared": one file system that all of them see.
 SHARED_POOL_DIR = STATE_DIR / "shared-pool"
+# If this file exists, nodes mount the file system in it instead.
+SHARED_POOL_IMAGE = STATE_DIR / "shared-pool.ext4"
 
 BRIDGE = f"nclab{_NUMBER}0"
 SUBNET = subnet(SLOT)

@@ -32,6 +32,7 @@ from tests.lab.layout import (
     QEMU_GROUP,
     QEMU_USER,
     SHARED_POOL_DIR,
+    SHARED_POOL_IMAGE,
     STATE_DIR,
 )
 from tests.lab.link import SupervisorLink
@@ -113,7 +114,7 @@ mount --bind {dir}/var-cache-libvirt /var/cache/libvirt
 mount --bind {runtime} {dir}/var-lib{runtime_in_var_lib}
 {runtime_mounts}
 {artefacts}
-[ -e {dir}/{pool_away} ] || mount --bind {shared_pool} {shared_pool_in_node}
+[ -e {dir}/{pool_away} ] || mount {shared_pool} {shared_pool_in_node}
 mount --bind {run} /run
 mount --rbind {dir}/var-lib /var/lib
 install -d -o tss /var/lib/swtpm-localca
@@ -320,6 +321,9 @@ class LightNode(Struct, frozen=True, kw_only=True):
         artefacts = ""
         if self.artefact_dir is not None:
             artefacts = f"mount --bind -o ro {self.artefact_dir} {self.inside(NODE_ARTEFACT_DIR)}"
+        # mount gives all nodes the same loop device, and so one file system.
+        has_image = SHARED_POOL_IMAGE.exists()
+        shared_pool = f"-o loop {SHARED_POOL_IMAGE}" if has_image else f"--bind {SHARED_POOL_DIR}"
         return INIT.format(
             name=self.name,
             dir=self.directory,
@@ -329,7 +333,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
             runtime_mounts="\n".join(runtime.mounts(inside_runtime)),
             artefacts=artefacts,
             pool_away=POOL_AWAY,
-            shared_pool=SHARED_POOL_DIR,
+            shared_pool=shared_pool,
             shared_pool_in_node=self.inside(POOLS["shared"]),
             run=self.directory / "run",
             ready=READY_FILE,

@@ -113,6 +113,10 @@ class Controller:
         """Tell whether it has an order that it has not carried out yet."""
         return (self._directory / "asked").exists()
 
+    def press(self, *, on: bool) -> None:
+        """Order the node off or on, as a person at its power switch would."""
+        self._write("pressed", f"{on:d}\n").rename(self._directory / "asked")
+
     def held(self) -> AbstractContextManager[object]:
         """Keep the controller from carrying out orders for as long as the block lasts."""
         return self._obeys

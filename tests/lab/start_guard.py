@@ -21,8 +21,8 @@ _OF_LABS = (
 )
 
 
-def script() -> str:
-    unit = (ROOT / "systemd/novacron-start-guard.service").read_text().replace("\\\n", " ")
+def script(service: str = "novacron-start-guard") -> str:
+    unit = (ROOT / f"systemd/{service}.service").read_text().replace("\\\n", " ")
     found = re.search(r"^ExecStart=/bin/sh -c '(.*)'$", unit, re.MULTILINE)
     assert found is not None, "the unit has its script on one line"
     return found[1].replace("$$", "$")

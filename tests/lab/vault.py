@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import subprocess
+from collections.abc import Sequence
 from pathlib import Path
 
 from msgspec import Struct
@@ -15,6 +16,7 @@ from msgspec import Struct
 from shared.messages.vault import VAULT_PORT
 from tests.lab import network, runtime
 from tests.lab.commands import COMMAND_LIMIT_S
+from tests.lab.configs import allow_clouds
 from tests.lab.layout import STATE_DIR, VAULT_ADDRESS, VAULT_UID, LabError
 from tests.lab.link import SupervisorLink
 from tests.lab.novacron import Novacron
@@ -51,9 +53,10 @@ class LabVault(Struct, frozen=True, kw_only=True):
     def config_file(self) -> Path:
         return self.directory / "vault.toml"
 
-    def start(self, found: LabState, link: SupervisorLink) -> None:
+    def start(self, found: LabState, link: SupervisorLink, cloud_hosts: Sequence[str] = ()) -> None:
         """Let the vault join the lab's cell, and start it. Raises LabError."""
         self._prepare()
+        allow_clouds(self.config_file, cloud_hosts)
         network.add_address(self.address)
         token = Novacron(found)("backup", "vault", "join-token", self.name, "-o", "name")
         endpoints = [word for url in found.api for word in ("--endpoint", url)]

@@ -7,13 +7,18 @@ from pathlib import Path
 
 import pytest
 
+from controlplane.cli.core.client import path_of
 from shared.derived.vm_properties import change_of_file
+from tests.lab.containers.full_node import SHARED_POOL
 from tests.lab.own_network import network_of
 from tests.lab.radosgw import VAULT_KEY
+from tests.lab.scenarios.backup_cell import succeeded
 from tests.lab.state import anchor_program
 from tests.machines.cluster import BACKUP_TARGET, IMAGE, TWO_DISKS, Cluster, files_of
 from tests.machines.emulator import CONTROL, M1, M2, wait_for
 from tests.machines.guests import IMAGE_MIB
+from tests.machines.shortcuts import without_ovn
+from tests.machines.standbys import next_copy
 from tests.worlds.vault.bucket_server import bucket_server
 
 pytestmark = pytest.mark.machines
@@ -159,3 +164,48 @@ def test_vault_in_its_unit_copies_a_target_to_a_bucket(cluster: Cluster, tmp_pat
         wait_for(lambda: "off-site" in cluster.novacron(f"backup ls --target {target}"), "the copy")
         assert sum(found.size for found in server.bucket.objects("")) > IMAGE_MIB << 20
         cluster.novacron(f"backup target copy {target} --stop")
+
+
+def test_encrypted_disks_in_every_operation(cluster: Cluster) -> None:
+    """The key stays with the tenant, so the story ends with a lost node, and nobody inherits it."""
+
+    def check(name: str, expected: list[str]) -> None:
+        guest = cluster.guest(name)
+        assert guest.checksums() == expected
+        files = f"$(find /var/lib/libvirt/images {SHARED_POOL} -name '{guest.vm.id}-*')"
+        heads = guest.machine.run(f"for f in {files}; do od -An -v -tx1 -w36 -N36 $f; done")
+        # A merge may be creating a file, whose first page is written last.
+        written = [head.split() for head in heads.splitlines() if head.strip("0 ")]
+        assert {head[-1] for head in written} == {"02"}, f"each header names LUKS: {heads}"
+
+    with without_ovn():
+        guest = cluster.create_guest(
+            "db", M2, f"--image {IMAGE} --disk root=1 --disk data=1@shared"
+        )
+        expected = guest.write(0)
+        cluster.api.client.post(path_of("tenants", "default", "key"), {})
+        succeeded(cluster.api.wait(cluster.api.act("db", "encrypt", {}), 1800))
+        check("db", expected)
+        for number in range(2):
+            cluster.novacron(f"vm snapshot take db s{number}")
+            expected = guest.write(1 + number)
+        cluster.novacron("vm snapshot rm db s0 --yes")
+        wait_for(lambda: "Merging" not in cluster.novacron("vm show db"), "the merges")
+        cluster.novacron(f"backup run db --target {BACKUP_TARGET}")
+        cluster.novacron(f"vm migrate db --to {M1.name}")
+        check("db", expected)
+        for command in ("stop db", "snapshot rm db s1 --yes", "grow-disk db root 2GiB", "start db"):
+            cluster.novacron(f"vm {command}")
+        check("db", expected)
+        backup = cluster.novacron("backup ls --vm db -o name").split()[0]
+        cluster.novacron("vm rm db --purge --yes")
+        cluster.novacron(f"backup restore {backup} --name db --at-once")
+        check("db", expected)
+        cluster.novacron("vm rm db --purge --yes")
+
+        expected = cluster.create_guest("web", M2, TWO_DISKS).write(0)
+        cluster.novacron("standby create web --vm web --every 1m")
+        next_copy(cluster, "web")
+        cluster.lose_node(M2)
+        cluster.novacron("standby start web")
+        check("web", expected)

@@ -23,6 +23,11 @@ Function = ast.FunctionDef | ast.AsyncFunctionDef
 
 # The values of expressions that do not lead to literals, by file name and source text.
 VALUES: dict[tuple[str, str], set[str]] = {
+    ("keys.py", "_EVENTS[status.state]"): {
+        "tenant.key_available",
+        "tenant.key_unreachable",
+        "tenant.key_refused",
+    },
     ("actions.py", "entry.outcome.value"): {"acted", "would_act", "skipped"},
     ("accounts.py", "word"): {"user", "service_account"},
     ("adoption.py", "report.power.value"): {

@@ -15,7 +15,9 @@ from msgspec import Struct, inspect
 
 from controlplane.api.stream import Place
 from controlplane.features.backups.services.copies import BucketCopyPlan, BucketRecoveryPlan
+from controlplane.features.cloud_moves.schemas import CloudMovePlan, CloudReturnPlan
 from controlplane.features.clouds.schemas import CloudPlan
+from controlplane.features.encryption.schemas import DestructionPlan
 from controlplane.features.exports.schemas import CapturePlan, ExportPlan
 from controlplane.features.federation.services.global_vms import CellPlanView
 from controlplane.features.federation.services.joining import JoinPlan
@@ -87,6 +89,7 @@ MODULES: dict[str, tuple[str, ...]] = {
         *("BackupSummary", "LastBackups", "BucketCopyPlan", "BucketRecoveryPlan"),
     ),
     "backup_files": ("BackupFilesView",),
+    "encryption": ("TenantKeyView", "DestructionPlan"),
     "standby": ("StandbySummary", "StandbyView", "VmCopiesView", "VmNodeLossView"),
     "imports": ("HostKeyView", "ImportPlanView", "ImportSourceView", "ImportView"),
     "login": (
@@ -110,7 +113,7 @@ MODULES: dict[str, tuple[str, ...]] = {
     "vm_group": ("VmGroupView", "VmGroupPlan", "GroupLoadView", "MemberAddress"),
     "schedule": ("ScheduleView", "SchedulePlan"),
     "pool": ("PoolView", "PoolPlan", "PoolContents"),
-    "cloud": ("CloudView", "CloudPlan", "CloudResourceList"),
+    "cloud": ("CloudView", "CloudPlan", "CloudResourceList", "CloudMovePlan", "CloudReturnPlan"),
     "policy": ("AdmissionRuleView", "ViolationList", "EventRuleView"),
     "router": ("RouterView", "FloatingIpView", "LoadBalancerView"),
     "cell": (
@@ -198,10 +201,13 @@ def _answers() -> list[type[Struct]]:
         SchedulePlan,
         PoolPlan,
         CloudPlan,
+        CloudMovePlan,
+        CloudReturnPlan,
         CapturePlan,
         BucketCopyPlan,
         BucketRecoveryPlan,
         ExportPlan,
+        DestructionPlan,
         CellPlanView,
         JoinPlan,
         PeerMigrationPlan,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import json
 import re
 
@@ -31,8 +32,10 @@ def test_everything_that_a_release_offered_still_exists(release: str, present: s
 
 
 def _requires_less(old: str, present: set[str]) -> bool:
-    """Return whether a request that had required fields has none any more."""
-    return f"{old.partition(' requires ')[0]} requires []" in present
+    """Return whether a request still exists, and requires no field that it did not require."""
+    request, _, fields = old.partition(" requires ")
+    now = (fact.partition(" requires ") for fact in present if fact.startswith(f"{request} req"))
+    return any(set(ast.literal_eval(rest)) <= set(ast.literal_eval(fields)) for *_, rest in now)
 
 
 def _parts(fact: str) -> list[str]:

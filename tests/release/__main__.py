@@ -4,7 +4,7 @@ import subprocess
 import sys
 from pathlib import Path
 
-from tests.release.build import DIST_DIR, build, build_client, build_whole
+from tests.release.build import DIST_DIR, build, build_client, build_kubernetes, build_whole
 from tests.release.package import build_package, debian_release
 from tests.release.parts import REPOSITORY
 
@@ -13,6 +13,7 @@ def main(dist: Path = DIST_DIR, source: Path = REPOSITORY) -> int:
     try:
         build(_say, dist, source)
         _say(str(build_client(dist, source)))
+        _say(str(build_kubernetes(dist, source)))
         if debian_release():
             package = build_package(dist, source)
             _say(f"{package}: {package.stat().st_size / 2**20:.1f} MiB")

@@ -4,7 +4,7 @@ with everything, which `novacron up` is installed from.
     dist/novacron-agent-0.5.0-py311-x86_64.tar
         requirements.txt        every wheel's exact version and SHA-256
         wheels/                 the part's own, and all that it needs
-        extras/aws/             the same two for an optional extra; only the control plane has one
+        extras/NAME/            the same two for each optional extra of the part
         systemd/                its units, users and directories
         watchdog/               the watchdog daemon and its unit; only the control plane has them
 
@@ -30,12 +30,14 @@ from shared.version import VERSION
 from tests.release.parts import (
     CLIENT_PACKAGE,
     CONTROLPLANE,
+    KUBERNETES_PACKAGE,
     REPOSITORY,
     SOURCE_DATE_EPOCH,
     Part,
     parts_of,
     version_of,
     write_client_project,
+    write_kubernetes_project,
     write_projects,
 )
 
@@ -108,6 +110,14 @@ def build_client(dist: Path, source: Path = REPOSITORY) -> Path:
         project = write_client_project(Path(scratch), source)
         pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
     return dist / f"{CLIENT_PACKAGE}-{version_of(source)}-py3-none-any.whl"
+
+
+def build_kubernetes(dist: Path, source: Path = REPOSITORY) -> Path:
+    """Build the wheel of the controller for Kubernetes in ``dist`` and return it."""
+    with tempfile.TemporaryDirectory() as scratch:
+        project = write_kubernetes_project(Path(scratch), source)
+        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
+    return dist / f"{KUBERNETES_PACKAGE}-{version_of(source)}-py3-none-any.whl"
 
 
 def _build_wheels(projects: tuple[Path, ...], own: Path, tools: Path) -> None:

@@ -42,15 +42,19 @@ CONTROLPLANE = Part(
     name="controlplane",
     extras=("controlplane", "cli"),
     scripts=("novacron-controlplane", "novacron"),
-    optional=("aws",),
+    optional=("aws", "graphql"),
 )
-VAULT = Part(name="vault", extras=("vault",), scripts=("novacron-vault",))
+VAULT = Part(name="vault", extras=("vault",), scripts=("novacron-vault",), optional=("aws",))
 PARTS = (AGENT, CONTROLPLANE, VAULT)
 SHARED = "novacron-shared"
 CLIENT = "novacron-client"
 CLIENT_PACKAGE = "novacron_client"
 # A range, because it is installed beside other people's packages. The lowest is tested.
 CLIENT_NEEDS = ("msgspec>=0.19,<1",)
+
+KUBERNETES = "novacron-kubernetes"
+KUBERNETES_PACKAGE = "novacron_kubernetes"
+KUBERNETES_NEEDS = ("click>=8.1,<9", "PyYAML>=6,<7")
 
 _VERSION = re.compile(r'^VERSION = "(.+)"$', re.M)
 
@@ -102,6 +106,23 @@ def write_client_project(directory: Path, source: Path = REPOSITORY) -> Path:
     renamed = directory / CLIENT_PACKAGE
     renamed.symlink_to(source / "sdk")
     return _write(directory, CLIENT, [renamed], metadata, project)
+
+
+def write_kubernetes_project(directory: Path, source: Path = REPOSITORY) -> Path:
+    """Write the project of the controller for Kubernetes, which uses the SDK's public name."""
+    project = tomllib.loads((source / "pyproject.toml").read_text())
+    project["project"]["version"] = version = version_of(source)
+    project["project"]["description"] = "Connects a Kubernetes cluster to NovaCron"
+    project["project"]["scripts"] = {KUBERNETES: f"{KUBERNETES_PACKAGE}.__main__:main"}
+    needs = (f"{CLIENT}=={version}", *KUBERNETES_NEEDS)
+    renamed = directory / KUBERNETES_PACKAGE
+    renamed.mkdir()
+    for file in (source / "controlplane/cli/kubernetes").glob("*.py"):
+        text = re.sub(r"^from sdk\b", f"from {CLIENT_PACKAGE}", file.read_text(), flags=re.M)
+        text = text.replace("from controlplane.cli.kubernetes", f"from {KUBERNETES_PACKAGE}")
+        (renamed / file.name).write_text(text)
+    metadata = _metadata(project, KUBERNETES, needs, (KUBERNETES,))
+    return _write(directory, KUBERNETES, [renamed], metadata, project)
 
 
 def _part_metadata(project: dict[str, Any], part: Part) -> list[str]:

@@ -86,6 +86,13 @@ def test_every_module_of_it_can_be_loaded(installed: tuple[Part, Path]) -> None:
         _run(environment / "bin" / "python", "-c", f"import {', '.join(modules)}")
 
 
+NEED_AN_EXTRA = (
+    *("providers/aws.py", "providers/aws_artifacts.py", "providers/aws_calls.py"),
+    *("vault/clouds/ebs.py", "vault/clouds/ec2_host.py"),
+    *("reports/schema.py", "reports/execution.py"),
+)
+
+
 def _modules(site_packages: Path, package: str) -> Sequence[str]:
     """Return a package's modules, without those that need Debian's Python or an extra."""
     found = (path.relative_to(site_packages) for path in (site_packages / package).rglob("*.py"))
@@ -94,7 +101,7 @@ def _modules(site_packages: Path, package: str) -> Sequence[str]:
         for path in found
         if path.stem not in ("__init__", "__main__", "ceph_worker")
         and "engine" not in path.parts
-        and path.parts[-2:] != ("providers", "aws.py")
+        and not any(map(path.match, NEED_AN_EXTRA))
     ]
 
 
@@ -116,17 +123,23 @@ def test_ceph_worker_runs_in_debians_python(installed: tuple[Part, Path]) -> Non
 
 
 @pytest.mark.parametrize("installed", [CONTROLPLANE], indirect=True, ids=["controlplane"])
-def test_aws_extra_is_installed_offline_and_only_on_request(
-    installed: tuple[Part, Path], tmp_path: Path
+@pytest.mark.parametrize(
+    ("name", "package", "module"),
+    [
+        ("aws", "boto3", "shared.providers.aws"),
+        ("graphql", "graphql", "controlplane.cli.reports.execution"),
+    ],
+)
+def test_extra_is_installed_offline_and_only_on_request(
+    installed: tuple[Part, Path], tmp_path: Path, name: str, package: str, module: str
 ) -> None:
     _, environment = installed
-    python, extra = environment / "bin" / "python", environment.parent / "archive/extras/aws"
-    assert not (_site_packages(environment) / "boto3").exists()
+    python, extra = environment / "bin" / "python", environment.parent / "archive/extras" / name
+    assert not (_site_packages(environment) / package).exists()
     _run(
         *(python, "-m", "pip", "install", "--no-index", "--require-hashes", "--target", tmp_path),
         *("--find-links", extra / "wheels", "--requirement", extra / "requirements.txt"),
     )
-    module = "controlplane.features.clouds.providers.aws"
     _run(python, "-c", f"import sys; sys.path.append(sys.argv[1]); import {module}", tmp_path)
 
 

@@ -9,7 +9,6 @@ from collections.abc import Awaitable, Callable, Iterator
 from typing import Any
 
 from controlplane.commands.vm.vm_patch import VmPatch
-from controlplane.features.clouds.port import TAG
 from controlplane.features.clouds.schemas import AdoptInstanceOrder, CloudPatch
 from controlplane.features.clouds.services.clouds import change_cloud
 from controlplane.features.clouds.services.resources import adopt_instance
@@ -22,6 +21,7 @@ from shared.derived.states import OPERATION_ENDS, VmAction
 from shared.errors import CloudRefused, CloudThrottled, CloudUnreachable
 from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import TAG
 from shared.records.clouds import Cloud
 from tests.sim.bench import ADMIN, Bench
 from tests.sim.components.process import adopt_by_context

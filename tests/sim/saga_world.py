@@ -43,6 +43,7 @@ from controlplane.features.backups.services.copies import (
 )
 from controlplane.features.backups.services.restores import restore_backup
 from controlplane.features.backups.services.verification import verify_backup
+from controlplane.features.encryption.commands.conversion import ENCRYPT
 from controlplane.features.exports.commands.backups import BACKUP_EXPORT
 from controlplane.features.exports.commands.captures import CAPTURE
 from controlplane.features.exports.commands.exports import EXPORT
@@ -90,11 +91,13 @@ from shared.model import (
 )
 from shared.records.history_entries import FinishedOperation
 from tests.sim import saga_exports, saga_imports
+from tests.sim.cloud_moves.sagas import MOVES
 from tests.sim.cluster import ADMIN, ClusterSettings, SimCluster
 from tests.sim.components.node import SHARED_POOL
 from tests.sim.components.power import GivePower
 from tests.sim.components.process import adopt_by_context
 from tests.sim.components.replica import SimReplica
+from tests.sim.encryption import saga as saga_encryption
 from tests.sim.invariants import Judge, Violation, everything_settles
 from tests.sim.invariants.exports import export_leftovers
 from tests.sim.kept_backups import keep_backup, write
@@ -496,6 +499,7 @@ SETUPS: dict[str, Setup] = {
     MIGRATE: Setup(_one_vm, _migrate, back=("web",)),
     CLONE: Setup(_one_disk, _clone, back=("web",)),
     MOVE_DISK: Setup(_one_disk, _move_disk, back=("web",)),
+    ENCRYPT: Setup(saga_encryption.clear_vm, saga_encryption.encrypt, back=("web",)),
     REVERT_RESTART: Setup(_with_snapshot, _revert, back=("web",)),
     DRAIN: Setup(_full_node, _drain),
     REBALANCE: Setup(_uneven, _rebalance),
@@ -516,6 +520,7 @@ SETUPS: dict[str, Setup] = {
     COPY: Setup(saga_imports.old_vm, saga_imports.copy),
     START: Setup(saga_imports.copied_vm, saga_imports.start),
     BACK: Setup(saga_imports.started_vm, saga_imports.take_back, back=("web",)),
+    **{kind: Setup(*parts) for kind, parts in MOVES.items()},
 }
 Disturb = Callable[[SagaWorld], AbstractContextManager[object]]
 

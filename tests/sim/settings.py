@@ -53,6 +53,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     In one of ``virtual_ips_every``, two tenants compete for virtual IPs.
     In one of ``new_qemu_every``, nodes get a QEMU that migrates over parallel connections.
     In one of ``start_order_every``, VMs have start delays.
+    In about ``encryption_share`` of the seeds, beside ``backups``, tenants get keys.
     Without ``markers``, shared pools are not verified, and nodes report each change of free space;
     the seeds of most planted bugs depend on that.
     With ``direct_copies``, most nodes have ``novacron-files.socket``, and copies are interrupted.
@@ -93,6 +94,7 @@ class SimulationSettings(Struct, frozen=True, kw_only=True):
     virtual_ips_every: int = 0
     start_order_every: int = 0
     new_qemu_every: int = 0
+    encryption_share: float = 0.0
     markers: bool = False
     direct_copies: bool = False
     migration_network_every: int = 0
@@ -135,6 +137,7 @@ EVERYTHING = SimulationSettings(
     files_every=17,
     live_changes_every=4,
     virtual_ips_every=9,
+    encryption_share=0.5,
     markers=True,
     direct_copies=True,
     migration_network_every=5,
@@ -163,6 +166,11 @@ def cluster_shape(rng: random.Random, *, backups: bool, ovn: bool, kvm: bool) ->
 def has_imports(seed: int, every: int) -> bool:
     """Return whether a seed has imports: by default none that has standbys, or an upgrade."""
     return every > 0 and (seed - 2) % every == 0
+
+
+def has_encryption(seed: int, share: float) -> bool:
+    """Draw lots, so that encryption meets each workload that has a period."""
+    return random.Random(f"keys in {seed}").random() < share
 
 
 def has_copies(seed: int, every: int) -> bool:

@@ -12,15 +12,14 @@ from unittest.mock import patch
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.services.context import Permission, Principal, Scope
-from controlplane.services.history.operations import find_operation
-from shared.model import SCHEMA_LEVEL, Operation
+from shared.model import SCHEMA_LEVEL
 from shared.parts.hardware import HardwareSpec
 from shared.runtime.tasks import until_one_ends
 from tests.sim.aim import Aim
 from tests.sim.cluster import SimCluster
 from tests.sim.components.images import add_image
 from tests.sim.components.process import adopt_by_context
+from tests.sim.encryption.workload import Encryption
 from tests.sim.faults.healing import heal
 from tests.sim.faults.injector import Faults, Pair
 from tests.sim.faults.kinds import FAULTS, FAULTS_OF_MOVES
@@ -34,7 +33,7 @@ from tests.sim.invariants import (
 )
 from tests.sim.invariants.decisions import DATED
 from tests.sim.invariants.ledger import LEDGER_CHECKS
-from tests.sim.invariants.settled import acknowledged_is_kept
+from tests.sim.observers.acknowledged import forgotten_operations
 from tests.sim.observers.events import Died, SimEvent
 from tests.sim.observers.sizes import sizes
 from tests.sim.settings import (
@@ -43,6 +42,7 @@ from tests.sim.settings import (
     SimulationSettings,
     cluster_shape,
     has_copies,
+    has_encryption,
     has_imports,
     has_rebalances,
     has_routers,
@@ -94,7 +94,6 @@ RESTART_LIMIT_S = 90.0
 # A run waits for so long after the loss of a node.
 REBALANCE_PAUSE_S = 900.0
 MEASURE_PERIOD_S = 20.0
-JUDGE = Principal("judge", frozenset(Permission), Scope(every=True))
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
@@ -172,6 +171,7 @@ class Run:
         self._exports: Exports | None = None
         self._files: BackupFiles | None = None
         self._copies: CopyTrouble | None = None
+        self._keys: Encryption | None = None
 
     async def main(self) -> Outcome:
         asyncio.get_running_loop().set_exception_handler(self._callback_failed)
@@ -250,6 +250,9 @@ class Run:
         every = self._settings.files_every
         if cluster.settings.backups and every > 0 and (self._seed - 14) % every == 0:
             self._files = BackupFiles(cluster, replay, self._seed, workload.client.outcomes)
+        if cluster.settings.backups and has_encryption(self._seed, self._settings.encryption_share):
+            self._keys = Encryption(cluster, replay, self._seed, workload.client.outcomes)
+            story = until_one_ends(story, self._keys.witness.watch())
         if self._settings.direct_copies:
             self._copies = CopyTrouble(cluster, replay, self._seed, workload.client.outcomes)
             every = self._settings.migration_network_every
@@ -388,7 +391,7 @@ class Run:
                 tasks.create_task(self._routers.run(self._settings.duration_s, self._faults.note))
             if self._automation is not None:
                 tasks.create_task(self._automation.run(self._settings.duration_s))
-            for part in filter(None, (self._undeletes, self._exports, self._files)):
+            for part in filter(None, (self._undeletes, self._exports, self._files, self._keys)):
                 tasks.create_task(part.run(self._settings.duration_s))
             if self._copies is not None:
                 tasks.create_task(self._copies.run(self._settings.duration_s))
@@ -465,7 +468,7 @@ class Run:
                 tasks.create_task(workload.run())
                 tasks.create_task(faults.run(self._settings.faults, duration_s))
                 tasks.create_task(self._change_guests(cluster, workload, duration_s))
-                for part in filter(None, (self._undeletes, self._exports, self._files)):
+                for part in filter(None, (self._undeletes, self._exports, self._files, self._keys)):
                     tasks.create_task(part.run(duration_s))
                 if has_copies(self._seed, self._settings.copies_every):
                     tasks.create_task(faults.copy_nodes(duration_s))
@@ -503,6 +506,8 @@ class Run:
                 await self._exports.cancel_stuck_cleanings()
             if self._overlays is not None:
                 await self._overlays.delete_what_does_not_fit()
+            if self._keys is not None:
+                await self._keys.leaver.tidy_up()
             await asyncio.sleep(SETTLE_LOOK_S)
 
     async def _complaints(self, cluster: SimCluster) -> list[str]:
@@ -517,7 +522,7 @@ class Run:
             complaints = [
                 *everything_settles(self._judge.replay, found),
                 *replicas_agree(self._judge.replay, states),
-                *await self._forgotten(cluster),
+                *await forgotten_operations(cluster, self._judge.replay),
                 *(() if self._imports is None else self._imports.witness.complaints()),
                 *(() if self._overlays is None else self._overlays.witness.complaints()),
                 *(() if self._routers is None else self._routers.witness.complaints()),
@@ -525,6 +530,7 @@ class Run:
                 *(() if self._files is None else self._files.complaints()),
                 *(() if self._copies is None else self._copies.complaints()),
                 *(() if self._tpms is None else self._tpms.witness.complaints()),
+                *(() if self._keys is None else self._keys.witness.complaints()),
             ]
             if self._restores is not None:
                 complaints = self._restores.needs_no_operator(complaints)
@@ -532,19 +538,6 @@ class Run:
                 return complaints
             await asyncio.sleep(SETTLE_LOOK_S)
         return []
-
-    async def _forgotten(self, cluster: SimCluster) -> list[str]:
-        """Read every acknowledged operation at every replica."""
-        replay, complaints = self._judge.replay, list[str]()
-        for name, replica in cluster.replicas.items():
-            if replica.control_plane is None:
-                complaints.append(f"{name} is down")
-                continue
-            context, found = replica.control_plane.context(), dict[str, Operation | None]()
-            for operation_id in replay.acknowledged:
-                found[operation_id] = await find_operation(context, JUDGE, operation_id)
-            complaints += acknowledged_is_kept(replay, name, found)
-        return complaints
 
     async def _unless_stopped(self, work: Any) -> None:
         story = asyncio.ensure_future(work)
@@ -573,7 +566,7 @@ class Run:
         if self._imports is not None and self._violation is None:
             self._imports.take(event)
         parts = (self._overlays, self._routers, self._webhooks, self._tpms, self._automation)
-        for part in (*parts, self._undeletes):
+        for part in (*parts, self._undeletes, self._keys):
             if part is not None and self._violation is None:
                 part.witness.take(event)
         if self._aim is not None:

@@ -26,6 +26,7 @@ from controlplane.sagas.context import Step
 from shared.journals import recovery
 from shared.journals.selftests import SELFTEST
 from shared.model import OperationState
+from tests.sim.cloud_moves.sagas import MOVES
 from tests.sim.saga_faults import (
     INJECTED,
     Wrap,
@@ -52,9 +53,9 @@ WAYS = list(product(FAILURES, KILLED_AFTER_S))
 # Of imports, the short suite has the steps that act on a guest, failed and cancelled, and the
 # leader's death in the two sagas that have such steps. A self-test contains most other sagas, and
 # is left to the long suite, as are exports, captures, a watchdog's test, the recovery of a
-# backup target and the helper of a backup, which have stories.
+# backup target, the helper of a backup and moves to clouds, which have stories.
 IMPORTS = (COPY, START, BACK)
-LONG = (SELFTEST, EXPORT, BACKUP_EXPORT, CAPTURE, WATCHDOG_TEST, RECOVER, BROWSE)
+LONG = (SELFTEST, EXPORT, BACKUP_EXPORT, CAPTURE, WATCHDOG_TEST, RECOVER, BROWSE, *MOVES)
 SHORT_STEPS = ((START, "stop"), (START, "use"), (BACK, "stop"), (BACK, "start"))
 SHORT_KILLS = ((START, 0.0), (BACK, 0.0))
 

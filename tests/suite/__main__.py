@@ -16,6 +16,7 @@ from pathlib import Path
 
 from tests.lab.layout import SLOT, SLOTS_MAX
 from tests.suite import changes, selection
+from tests.suite.durations import duration
 from tests.suite.runner import Runner, save_flaky_logs
 from tests.suite.schedule import Schedule
 from tests.suite.times import (
@@ -32,7 +33,7 @@ FLAKY_LOGS = Path(".cache/flaky")
 WORKERS_MAX = 4
 # With one of these options, or with a path, the arguments go to a single pytest process.
 _PYTEST_SELECTION = re.compile(
-    r"--(long|machines|collect-only|co)|--(shard|resume)(=.*)?|-[km].*|tests/.*"
+    r"--(long|machines|collect-only|co)|--(shard|resume|account)(=.*)?|-[km].*|tests/.*"
 )
 
 
@@ -59,7 +60,7 @@ def parser() -> argparse.ArgumentParser:
     )
     suite.add_argument(
         "--budget",
-        type=_duration,
+        type=duration,
         metavar="TIME",
         help="the default suite, then as much of --full as fits into TIME, such as 30m or 90s",
     )
@@ -110,13 +111,6 @@ def main(words: list[str]) -> int:
     return 1 if runner.failures or not has_run else 0
 
 
-def _duration(text: str) -> float:
-    found = re.fullmatch(r"([1-9]\d*)([sm])", text)
-    if found is None:
-        raise argparse.ArgumentTypeError(f"{text!r} is no time: give one such as 30m or 90s")
-    return int(found[1]) * (60.0 if found[2] == "m" else 1.0)
-
-
 def _selects_tests(option: str) -> bool:
     return bool(_PYTEST_SELECTION.fullmatch(option)) or Path(selection.module_of(option)).exists()
 
@@ -128,6 +122,8 @@ def _exec_pytest(arguments: argparse.Namespace, options: list[str]) -> None:
             "--changed, --budget, --untimed, --list and --record-times work on whole suites: "
             "leave them out, or leave out the paths and options that select tests"
         )
+    if any(option.startswith("--account") for option in options):
+        options = [selection.ACCOUNT, "-s", *options]
     if "--machines" in options:
         options = [*selection.MACHINES_OPTIONS, *options]
     os.execv(sys.executable, [sys.executable, "-m", "pytest", *options])
@@ -173,6 +169,10 @@ def _print_summary(runner: Runner, seconds: float) -> None:
         print(f"FLAKY {result.test}: passed when retried; the failure is in {FLAKY_LOGS}")
     for result in runner.failures:
         print(f"FAILED {result.test}")
+        # A log's end may be all that is kept of a run.
+        errors = [line for line in result.details.splitlines() if line.startswith("E  ")]
+        for line in errors[:1]:
+            print(f"    {line[1:].strip()[:200]}")
     ending = "interrupted" if runner.is_cancelled else "finished"
     print(f"{ending} after {seconds // 60:.0f} min {seconds % 60 // 1:.0f} s")
     counts = Counter(result.outcome for result in results)

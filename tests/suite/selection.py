@@ -47,6 +47,7 @@ SIMULATION_SLICE = (
 
 # The stories on full machines belong to no other suite. Each takes minutes, and has its own limits.
 MACHINES = "tests/machines"
+ACCOUNT = "tests/system/cloud_moves/test_account.py"
 MACHINES_OPTIONS = (
     *("-o", f"testpaths={MACHINES}", "-o", "faulthandler_timeout=0"),
     *("--verbose", "--durations=0", "--durations-min=1"),

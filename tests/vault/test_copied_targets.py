@@ -8,6 +8,7 @@ from pathlib import Path
 
 import pytest
 
+from shared.errors import ValidationFailed
 from shared.messages.vault import AdoptTarget, Stage, TargetAdopted, VerifyBackup
 from tests.vault.saving import order, save
 from tests.vault.vault_process import VaultProcess
@@ -35,7 +36,8 @@ def test_a_copy_under_way_loses_nothing(vault: VaultProcess, directory: Path) ->
     for path in (last, *(copy / "vm-1").glob("i*.*"), *(copy / "vm-1").glob("hints.*")):
         shutil.move(path, late)
     unfinished.mark(vault.state_dir / "borg", unfinished.Unfinished(str(copy), "vm-1"))
-    vault.call(adopt, TargetAdopted)
+    with pytest.raises(ValidationFailed, match="is incomplete"):
+        vault.call(adopt, TargetAdopted)
     time.sleep(LOOKED_S)
     assert set(data.iterdir()) >= set(there)
 

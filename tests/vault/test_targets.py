@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import random
+import shutil
 import subprocess
 import time
 from pathlib import Path
@@ -67,6 +68,38 @@ def test_adopting_vault_deletes_no_young_backups_of_a_target(
         answer = second.call(deletion, BackupsDeleted)
         assert answer.deleted == ()
         assert "nothing younger than 7 days" in answer.kept["backup-1"]
+
+
+@pytest.mark.parametrize("lacks", ["last segment", "end of it", "index", "rest for good"])
+def test_target_is_adopted_only_once_it_is_copied(
+    vault: VaultProcess, directory: Path, lacks: str
+) -> None:
+    whole, copy = (directory / f"{name}-{lacks.replace(' ', '-')}" for name in ("whole", "copy"))
+    made = vault.call(MakeTarget(target=whole.name, url=str(whole)), TargetMade)
+    disk = make_disk(whole.with_suffix(".qcow2"), DISK_MIB)
+    write(disk, (1, 0, 1024))
+    saved = save(vault, order(f"backup-{whole.name}", "vda", target=whole.name), disk)
+    shutil.copytree(whole, copy)
+    last = max((copy / VM / "data" / "0").iterdir(), key=lambda path: int(path.name))
+    if lacks == "end of it":
+        os.truncate(last, last.stat().st_size - 1)
+    else:
+        (next((copy / VM).glob("index.*")) if lacks == "index" else last).unlink()
+    adopt = AdoptTarget(target=copy.name, url=str(copy), passphrase=made.passphrase)
+
+    for _ in range(2):  # The first attempt must not hide the gap.
+        with pytest.raises(ValidationFailed, match=f"{VM} is incomplete"):
+            vault.call(adopt, TargetAdopted)
+
+    if lacks == "rest for good":
+        home = {"BORG_BASE_DIR": str(directory / "borg-check")}
+        check = ["borg", "check", "--repository-only", copy / VM]
+        subprocess.run(check, env=os.environ | home, check=True)
+        assert vault.call(adopt, TargetAdopted).series == ()
+    else:
+        shutil.copytree(whole, copy, dirs_exist_ok=True)
+        (series,) = vault.call(adopt, TargetAdopted).series
+        assert series.backups == (saved,)
 
 
 BAD_URLS = ("backups", "/", "ssh://-oProxyCommand=x/y", "ssh://name/{now}", "ftp://name/y")

@@ -17,10 +17,10 @@ import boto3
 from botocore.config import Config
 
 from controlplane.__main__ import settle_memory
-from controlplane.features.clouds.providers.accounts import credentials_of
-from controlplane.features.clouds.reconcilers.inventory import Pace
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.schemas import AdoptInstanceOrder
 from controlplane.features.clouds.services.resources import adopt_instance, list_resources
+from shared.providers.accounts import credentials_of
 from tests.bench.result import BenchResult, at_most, figure
 from tests.worlds.contract.clouds.cluster import cloud_cluster
 from tests.worlds.contract.clouds.moto_site import MotoSite, moto_site

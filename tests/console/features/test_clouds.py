@@ -3,18 +3,22 @@
 from __future__ import annotations
 
 import pytest
+from msgspec.structs import replace
 from playwright.sync_api import expect
 
+from controlplane.features.cloud_moves.simulated import connect
 from controlplane.features.clouds.commands.progress import MarkStale, ObserveInstance
-from controlplane.features.clouds.port import TAG
 from controlplane.features.clouds.schemas import CloudPatch
+from shared.journals.cloud_moves import Moved
 from shared.model import Vm
+from shared.providers.port import TAG
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
+from tests.console.samples.imports import vault_of
 from tests.console.served_world import ServedWorld
 from tests.worlds.console.create import open_form
 from tests.worlds.core.world import ready_image
-from tests.worlds.features.clouds import AMAZON, KEY, connect_cloud
+from tests.worlds.features.clouds import AMAZON, KEY, SPEC, connect_cloud
 
 
 def test_instance_is_adopted_and_has_only_the_actions_that_work(
@@ -93,3 +97,43 @@ def test_cloud_is_connected_changed_and_removed(cell: ServedWorld, open_page: Op
     assert barriers(page) == {}
     submit("Remove", {}, "Remove")
     expect(page.get_by_text("Connect an account at AWS")).to_be_visible()
+
+
+@pytest.mark.long
+def test_move_is_offered_only_with_its_plan(
+    cell: ServedWorld, open_page: Open, expected: list[str]
+) -> None:
+    expected.append("422 for POST")
+    world = cell.world
+    cell.wait_for(connect_cloud, world.context)
+    connect(vault_of(world), world.cloud, AMAZON.name, AMAZON.url)
+    vm = cell.call(world.state.named, Vm, "web-1", "default")
+    vm = replace(vm, spec=replace(vm.spec, boot=SPEC.boot, disks=SPEC.disks))
+    cell.call(world.state.put, vm, world.state.revision)
+    page = open_page(cell, "/vms/web-1")
+    dialog = page.get_by_role("dialog")
+    page.get_by_role("button", name="More actions").click()
+    page.get_by_role("menuitem", name="Move to cloud…").click()
+    expect(dialog).to_contain_text("needs a flavor")
+    expect(dialog.get_by_role("button", name="Shut down and move")).to_be_disabled()
+    dialog.get_by_label("Flavor").select_option("m.small")
+    dialog.get_by_label("Backup target").select_option("nightly")
+    dialog.get_by_label("Add: Networks").select_option("lan")
+    expect(dialog).to_contain_text("Stays here as web-1-moved")
+    expect(dialog.get_by_role("button", name="Shut down and move")).to_be_enabled()
+    assert barriers(page) == {}
+
+
+def test_held_original_offers_the_return(cell: ServedWorld, open_page: Open) -> None:
+    world = cell.world
+    cloud = cell.wait_for(connect_cloud, world.context)
+    vm = cell.call(world.state.named, Vm, "web-1", "default")
+    moved = Moved(cloud=cloud.id, cloud_name="amazon", vm="vm-2", tag="t", name="web-1")
+    cell.call(world.state.put, replace(vm, moved=moved), world.state.revision)
+    page = open_page(cell, "/vms/web-1")
+    dialog = page.get_by_role("dialog")
+    expect(page.get_by_text("Held for its move to cloud amazon.")).to_be_visible()
+    page.get_by_role("button", name="Return from cloud…").click()
+    expect(dialog).to_contain_text("Data written at the cloud is not brought back")
+    dialog.get_by_role("button", name="Return without the newer data").click()
+    expect(page.get_by_text("Returning from a cloud")).to_be_visible()

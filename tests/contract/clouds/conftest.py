@@ -7,8 +7,8 @@ from contextlib import nullcontext
 
 import pytest
 
-from controlplane.features.clouds.port import CloudApi
-from tests.worlds.contract.clouds.moto_site import moto_site
+from shared.providers.port import CloudApi
+from tests.worlds.contract.clouds.moto_site import MotoSite, moto_site
 from tests.worlds.contract.clouds.nova_site import nova_site
 from tests.worlds.contract.clouds.site import REAL_SITES, Site, processes
 
@@ -24,6 +24,8 @@ def running(request: pytest.FixtureRequest) -> Iterator[Site | None]:
 @pytest.fixture
 def site(running: Site) -> Site:
     running.proxy.reset()
+    if isinstance(running, MotoSite):
+        running.ebs.reset()
     return running
 
 

@@ -7,9 +7,9 @@ import base64
 import pytest
 from msgspec.structs import replace
 
-from controlplane.features.clouds.port import TAG, CloudApi, PowerAction, ResourceType
-from controlplane.features.clouds.settings import CloudSettings
 from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
+from shared.providers.port import TAG, CloudApi, PowerAction, ResourceType
+from shared.providers.settings import CloudSettings
 from tests.worlds.contract.clouds.moto_site import (
     MotoSite,
     aws_error,

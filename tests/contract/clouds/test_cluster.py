@@ -9,14 +9,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable
 
 import pytest
 
-from controlplane.features.clouds.port import TAG
-from controlplane.features.clouds.reconcilers.inventory import Pace
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.schemas import AdoptInstanceOrder
 from controlplane.features.clouds.services.resources import adopt_instance
 from controlplane.features.clouds.tags import tag_prefix
 from controlplane.services.vm.vms import delete_vm
 from shared.errors import CloudUnreachable
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import TAG
 from tests.worlds.contract.clouds.cluster import CloudCluster, cloud_cluster
 from tests.worlds.contract.clouds.proxy import Fault, Request, Response
 from tests.worlds.contract.clouds.site import Site, eventually

@@ -7,10 +7,10 @@ from collections.abc import AsyncIterator
 import pytest
 from msgspec.structs import replace
 
-from controlplane.features.clouds.port import TAG, Account, CloudApi, Instance, PowerAction
 from controlplane.features.clouds.simulated import SimulatedCloud
 from shared.errors import CloudNotAsked, CloudRefused
-from shared.parts.cloud_instance import CloudNic, InstanceState
+from shared.parts.cloud_instance import Account, CloudNic, InstanceState
+from shared.providers.port import TAG, CloudApi, Instance, PowerAction
 from tests.worlds.contract.clouds.site import REAL_SITES, Offer, Site, eventually, processes
 
 pytestmark = pytest.mark.parametrize("running", ["simulated", *REAL_SITES], indirect=True)

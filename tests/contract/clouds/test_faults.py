@@ -9,10 +9,10 @@ import psutil
 import pytest
 from msgspec.structs import replace
 
-from controlplane.features.clouds.port import TAG, CloudApi, NewInstance
 from controlplane.features.clouds.providers import process
-from controlplane.features.clouds.settings import CloudSettings
 from shared.errors import CloudNotAsked, CloudRefused, CloudThrottled, CloudUnreachable, Overloaded
+from shared.providers.port import TAG, CloudApi, NewInstance
+from shared.providers.settings import CloudSettings
 from shared.runtime.clock import SystemClock
 from tests.worlds.contract.clouds.proxy import Fault, Response, fault_proxy
 from tests.worlds.contract.clouds.site import Site, eventually, processes

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from controlplane.features.clouds.port import TAG, CloudApi, PowerAction, ResourceType
-from controlplane.features.clouds.settings import CloudSettings
 from shared.errors import CloudNotAsked, CloudRefused, CloudUnreachable
 from shared.parts.cloud_instance import CloudDisk, CloudNic, InstanceState
+from shared.providers.port import TAG, CloudApi, PowerAction, ResourceType
+from shared.providers.settings import CloudSettings
 from tests.lab.own_network import own_network
 from tests.worlds.contract.clouds.nova_site import LOGIN, PROJECT, OpenStackSite, openstack_site
 from tests.worlds.contract.clouds.proxy import Response, as_json, fault_proxy

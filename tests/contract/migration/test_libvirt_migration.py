@@ -172,7 +172,9 @@ async def test_a_cd_is_in_the_drive_over_there(world: LibvirtMigrationWorld) -> 
     (blocker,) = (await two.check_source(NAME, 2)).blockers
     assert blocker.code == "never_resumed"
     await two.resume(NAME, 2)
-    assert (await two.check_source(NAME, 2)).blockers == ()
+    check = await two.check_source(NAME, 2)
+    assert check.blockers == ()
+    assert check.qemu == (await two.facts()).qemu_version
 
 
 async def test_a_disk_over_a_copy_of_an_image_moves_whole_and_back(

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import contextlib
+import signal
 import socket
+import subprocess
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -24,6 +26,7 @@ from tests.contract.networks.probes import Host, answers_bare_syn, connect, pass
 from tests.lab.commands import run
 from tests.lab.link import wait_until
 from tests.lab.own_network import network_of
+from tests.lab.start_guard import script
 from tests.source_tree import ROOT
 
 pytestmark = pytest.mark.libvirt
@@ -226,6 +229,37 @@ def test_unfiltered_hosts_lose_nothing_under_a_policy_of_drop(debian_root: Path 
             assert run(*lan.node.inside, "iptables", "-S") == rules
             assert passes(*reversed(idle))
         assert counts[0] == counts[1] > 100
+
+
+@pytest.mark.long
+def test_unit_notices_a_flush_and_its_restart_restores_the_filters(
+    debian_root: Path | None,
+) -> None:
+    def check() -> tuple[bool, str]:
+        """Run one pass of the unit's loop; return whether it goes on, and the sysctls."""
+        once = 'sleep() { [ -z "$ran" ] && ran=1; }; ' + script("novacron-bridge-firewall")
+        done = subprocess.run((*lan.node.inside, "sh", "-c", once), check=False)
+        sysctls = (f"/proc/sys/net/bridge/bridge-nf-call-{name}tables" for name in ("ip", "ip6"))
+        return done.returncode == 0, "".join(run(*lan.node.inside, "cat", *sysctls).split())
+
+    def is_filtered() -> bool:
+        return not any(tcp(lan.peer, lan.guest, 81, version) for version in VERSIONS)
+
+    flushes = {"iptables -F": "01", "ip6tables -F": "10", "nft flush ruleset": "01"}
+    with new_lan(debian_root) as lan:
+        lan.filter_bridges()
+        lan.allow(["tcp:80"])
+        for flush, sysctls in (flushes | {"iptables -F INPUT": "11"}).items():
+            assert check() == (True, "11")
+            run(*lan.node.inside, *flush.split())
+            assert is_filtered() is (flush not in flushes)
+            assert check() == (False, sysctls)
+            lan.filter_bridges()
+            lan.node.signal_libvirtd(signal.SIGHUP)
+            wait_until(is_filtered, f"the filter to be back after {flush}")
+            # Waits until libvirt has finished.
+            lan.allow(["tcp:80"])
+            assert tcp(lan.peer, lan.guest, 80)
 
 
 def posing(host: Host, addresses: dict[int, str]) -> Host:

@@ -2,9 +2,14 @@
 
 from __future__ import annotations
 
+import contextlib
+import ipaddress
 import json
 import os
 import runpy
+import select
+import socket
+import struct
 import subprocess
 import sys
 import uuid
@@ -17,8 +22,10 @@ import pytest
 from agent.__main__ import _load as load_agent
 from shared.version import VERSION
 from tests.ansible_play import COLLECTION, ON_THIS_MACHINE, run_playbook
+from tests.contract.networks import frames
 from tests.lab.commands import run
 from tests.lab.link import wait_until
+from tests.lab.own_network import network_of
 
 ROLES = COLLECTION / "roles"
 # The last release whose agent refuses the section [ovn].
@@ -282,3 +289,143 @@ def test_a_name_that_means_the_loopback_is_no_address_for_tunnels(
 
     assert "no network interface has the address localhost (127.0.0.1" in said
     assert "set agent_ovn_address" in said
+
+
+def _datagram(source: str, target: str, port: int, name: str, *, padded: bool = False) -> bytes:
+    """Return a frame for every host; ``padded`` adds IPv4 options, or an IPv6 extension header."""
+    ends = ipaddress.ip_address(source).packed + ipaddress.ip_address(target).packed
+    body = name.encode().ljust(64)
+
+    def checksum(data: bytes) -> bytes:
+        return (0xFFFF - int.from_bytes(data) % 0xFFFF).to_bytes(2)
+
+    udp = struct.pack("!3H", 4000, port, 8 + len(body))
+    udp += checksum(ends + struct.pack("!2H", 17, 8 + len(body)) + udp + body) + body
+    if ":" in source:
+        udp = bytes((17, 0, 1, 4, 0, 0, 0, 0)) * padded + udp
+        head = struct.pack("!HIHBB", 0x86DD, 6 << 28, len(udp), 60 if padded else 17, 64) + ends
+    else:
+        ends += bytes((1, 1, 1, 0)) * padded
+        head = struct.pack("!BxHIBB", 0x45 + padded, 12 + len(ends) + len(udp), 0, 64, 17)
+        head = b"\x08\x00" + head + checksum(head + ends) + ends
+    return bytes.fromhex("ffffffffffff525400000001") + head + udp
+
+
+def _tagged(frame: bytes, *tags: str) -> bytes:
+    return frame[:12] + bytes.fromhex("".join(tags)) + frame[12:]
+
+
+def _guest_frames() -> tuple[dict[str, bytes], ...]:
+    """Return frames for tunnels, harmless ones, and some of both that no socket can receive."""
+    vlan_20, priority, service = "81000014", "81000000", "88a80000"
+    forged, allowed, on_wire = {}, {}, {}
+    for prefix, everybody in (("192.0.2.", "255.255.255.255"), ("fd00::", "ff02::1")):
+        for source, target in (("2", prefix + "1"), ("1", prefix + "2"), ("2", everybody)):
+            for outer in ([], [priority], [service], [priority] * 2, [service] * 2, [priority] * 3):
+                for padded in (False, True):
+                    name = f"{target} {len(outer)} {outer[:1]} {padded}"
+                    frame = _datagram(prefix + source, target, 6081, name, padded=padded)
+                    forged[name] = _tagged(frame, *outer)
+        for target, port in (("20", 6081), ("1", 6082), ("2", 6082)):
+            for count in range(2 if port == 6081 else 3):
+                name = f"allowed {prefix}{target} {count}"
+                frame = _datagram(prefix + "10", prefix + target, port, name)
+                allowed[name] = _tagged(frame, *[priority] * count)
+        for name in (prefix + "2", prefix + "20"):
+            on_wire[name] = _tagged(_datagram(prefix + "10", name, 6081, name), vlan_20)
+    for source in ("fd00::2", "fd00::10"):
+        frame = _datagram(source, "ff02::1", 6081, source, padded=True)
+        # As a fragment header, the padding says that the ports are in another fragment.
+        on_wire[f"fragment of {source}"] = frame[:20] + bytes([44]) + frame[21:]
+    return forged, allowed, on_wire
+
+
+def _connect(node: Machine, other: Machine, neighbour: Machine) -> None:
+    """Give a node a bridge with two guests, another node, and a wire to listen on."""
+    run(*node.inside, "ip", "link", "add", "eth0", "type", "bridge")
+    for port, peer, host in (
+        *(("vnet0", "guest", node), ("eno2", "wire", node)),
+        *(("eno1", "eth0", other), ("vnet1", "eth0", neighbour)),
+    ):
+        end = ("peer", "name", peer, "netns", str(host.process.pid))
+        run(*node.inside, "ip", "link", "add", port, "type", "veth", *end)
+        run(*node.inside, "ip", "link", "set", port, "master", "eth0", "up")
+        if host is node:  # a bridge that is down keeps the node from receiving there
+            run(*node.inside, "ip", "link", "add", f"{peer}-end", "type", "bridge")
+            run(*node.inside, "ip", "link", "set", peer, "master", f"{peer}-end", "up")
+
+
+def _firewalls(directory: Path) -> dict[str, Path]:
+    """Write the rules of a node of a cluster that has 192.0.2.1 and 2, and fd00::1 and 2."""
+    hosts = {
+        f"n{number}": {
+            "novacron_address": f"192.0.2.{number}",
+            **dict.fromkeys(("agent_ovn_address", "agent_ovn_tunnel"), f"fd00::{number}"),
+        }
+        for number in (1, 2)
+    }
+    files = {name: directory / f"{name}.nft" for name in ("firewall", "firewall-bridges")}
+    tasks = [
+        {"template": {"src": f"{ROLES}/agent/templates/{file.name}.j2", "dest": str(file)}}
+        for file in files.values()
+    ]
+    children = {"novacron_agents": {"hosts": hosts}, "novacron_controlplane": {}}
+    variables = {"agent_ovn": True, "agent_monitors": [], "agent_peer_subnets": []}
+    inventory = {"all": {"children": children, "vars": ON_THIS_MACHINE | variables}}
+    done = run_playbook(
+        directory, [{"hosts": "n1", "gather_facts": False, "tasks": tasks}], inventory
+    )
+    assert done.returncode == 0, done.stdout
+    return files
+
+
+@needs_root
+def test_bridged_guest_reaches_no_tunnel_of_a_node_but_everything_else(tmp_path: Path) -> None:
+    files, stack = _firewalls(tmp_path), contextlib.ExitStack()
+    node, _, neighbour = hosts = [Machine(name, tmp_path) for name in ("1", "2", "20")]
+    forged, allowed, on_wire = _guest_frames()
+
+    def received(sender: socket.socket, sent: dict[str, bytes]) -> set[str]:
+        found = set()
+        for frame in sent.values():
+            sender.send(frame)
+        while ready := select.select(listeners, [], [], 0.5)[0]:
+            found.add(ready[0].recv(100).decode().strip())
+        return found
+
+    with stack:
+        for host in hosts:
+            stack.callback(host.process.communicate)
+        _connect(*hosts)
+        listeners = []
+        for host in hosts:
+            with network_of(host.process.pid):
+                run("ip", "address", "add", f"192.0.2.{host.name}/24", "dev", "eth0")
+                run("ip", "address", "add", f"fd00::{host.name}/64", "dev", "eth0", "nodad")
+                run("ip", "link", "set", "eth0", "up")
+                for port in (6081, 6082):
+                    listener = socket.socket(socket.AF_INET6, socket.SOCK_DGRAM)
+                    listeners.append(stack.enter_context(listener))
+                    listener.bind(("::", port))
+                if host is not neighbour:
+                    run("nft", "--file", files["firewall"])
+        with network_of(node.process.pid):
+            guest = stack.enter_context(socket.socket(socket.AF_PACKET, socket.SOCK_RAW))
+            guest.bind(("guest", 0))
+            # As on a node without the bridge firewall.
+            for sysctl in Path("/proc/sys/net/bridge").glob("bridge-nf-call-*"):
+                sysctl.write_text("0")
+        wait_until(lambda: received(guest, allowed) == allowed.keys(), "the bridge to forward")
+        assert received(guest, forged) == forged.keys()
+        assert frames.arrived(node.inside, "guest", "wire", on_wire) == on_wire.keys()
+
+        for _ in range(2):  # as at a reload
+            run(*node.inside, "nft", "--file", files["firewall-bridges"])
+
+        assert received(guest, forged | allowed) == allowed.keys()
+        passed = frames.arrived(node.inside, "guest", "wire", on_wire)
+        assert passed == {"192.0.2.20", "fd00::20", "fragment of fd00::10"}
+        for tunnel, number in ((listeners[0], 2), (listeners[2], 1)):
+            for address in (f"::ffff:192.0.2.{number}", f"fd00::{number}"):
+                tunnel.sendto(address.encode(), (address, 6081))
+                wait_until(lambda: received(guest, {}) == {address}, "the tunnel")  # noqa: B023

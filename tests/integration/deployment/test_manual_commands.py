@@ -9,6 +9,7 @@ import re
 import shlex
 import tarfile
 from collections.abc import Callable, Iterator
+from datetime import UTC, datetime
 from pathlib import Path
 
 import pytest
@@ -54,6 +55,7 @@ COMMANDS_BEFORE = {
     "backup": ("vm create web-1 --template web",),
     "copies": ("vm create web-1 --template web",),
     "disaster-recovery": ("tenant create web",),
+    "encryption": ("tenant create web",),
     "export": ("vm create web-1 --template web",),
     "federation": ("tenant create web",),
     "file-restore": ("vm create web-1 --template web", "backup run web-1 --target main"),
@@ -79,6 +81,9 @@ def prepare(page: str, reader: Reader) -> list[str]:
             write("infra/vm.yaml", text("docs/apply.md").split("```yaml\n")[1].split("```")[0])
         case "clouds" | "cloud-credentials" | "off-site":
             write("accessKeys.csv", clouds.KEY)
+        case "cloud-migration":
+            write("accessKeys.csv", clouds.KEY)
+            reader.run("cloud", "create", "amazon", clouds.URL, "--key-file", "accessKeys.csv")
         case "containers":
             write("pw", registry.PASSWORD)
         case "file-restore":
@@ -188,8 +193,18 @@ def test_file_and_then_its_vm_are_restored(reader: Reader) -> None:
     reader.run("backup", "restore", backup, "--over", "web-1", "--yes")
 
 
-def test_prepared_vm_is_reused_by_clones(reader: Reader) -> None:
-    reader.run("vm", "create", "base", "--template", "web")
-    follow(reader, "use-vms", "Reuse a prepared VM", pytest.fail)
-    phases = [reader.get(f"vms/{name}")["status"]["phase"] for name in ("base", "web-3")]
-    assert phases == ["Stopped", "Running"]
+@pytest.mark.long
+def test_vm_moves_to_a_cloud_and_returns(reader: Reader) -> None:
+    prepare("cloud-migration", reader)
+    for command in (
+        "flavor create m.small --vcpus 1 --memory 1GiB",
+        "cloud set amazon --map flavor:m.small=t3.small --map network:lan=subnet-1",
+        "cloud set amazon --limit default=100",
+        f"price-list create amazon --cloud amazon --from {datetime.now(UTC):%Y-%m} --currency EUR "
+        "--flavor-hour t3.small=0.02 --disk-gib-month gp3=0.1",
+        "vm create web-1 --template web",
+    ):
+        reader.run(*command.split())
+    follow(reader, "cloud-migration", "Move a VM, and return", pytest.fail)
+    assert reader.get("vms/web-1")["moved"] is None
+    assert "Stopped, held" in reader.run("vm", "ls")

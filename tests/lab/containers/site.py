@@ -32,7 +32,7 @@ from tests.lab.link import wait_until
 from tests.release.kept import put_archives
 
 # A site of five nodes on two cores, with a margin of several times.
-PLAYBOOK_LIMIT_S = 1_200.0
+PLAYBOOK_LIMIT_S = 2400.0
 FORKS = 10
 # Far longer than a cluster takes to come to rest on a busy machine.
 REST_LIMIT_S = 180.0

@@ -35,12 +35,16 @@ KERNEL_THREADS_PARENT = 2
 
 
 class Guest(NamedTuple):
-    """One QEMU process; ``started`` is in clock ticks since the machine's boot."""
+    """One QEMU process; ``started`` is in clock ticks since the machine's boot.
+
+    ``is_incoming``: it was started as the destination of a migration.
+    """
 
     pid: int
     started: int
     name: str
     uuid: str
+    is_incoming: bool = False
 
 
 class Look(NamedTuple):
@@ -115,8 +119,9 @@ class Account:
 class Witness:
     """Watches while it is open; ``now()`` gives the dates that the verdicts take."""
 
-    def __init__(self, record: Path) -> None:
+    def __init__(self, record: Path, period_s: float = PERIOD_S) -> None:
         self._record = record
+        self._period_s = period_s
         self._process: subprocess.Popen[bytes] | None = None
 
     @staticmethod
@@ -137,7 +142,8 @@ class Witness:
 
     def __enter__(self) -> Witness:
         self._process = subprocess.Popen(
-            [sys.executable, __file__, str(self._record)], stdin=subprocess.PIPE
+            [sys.executable, __file__, str(self._record), str(self._period_s)],
+            stdin=subprocess.PIPE,
         )
         self.account()
         return self
@@ -178,7 +184,7 @@ def counts_up(boot: Boot) -> bool:
     return all(before < after for before, after in itertools.pairwise(boot.counts))
 
 
-def watch(record: Path) -> None:
+def watch(record: Path, period_s: float) -> None:
     """Look until standard input ends, at the latest when the parent process ends."""
     kernel_threads: set[int] = set()
     before: tuple[Guest, ...] | None = None
@@ -196,7 +202,7 @@ def watch(record: Path) -> None:
             if now != before or at - written_at >= SIGN_OF_LIFE_S:
                 out.write(json.dumps([at, now, longest_gap_s]) + "\n")
                 before, written_at, longest_gap_s = now, at, 0.0
-            time.sleep(max(0.0, PERIOD_S - (time.monotonic() - at)))
+            time.sleep(max(0.0, period_s - (time.monotonic() - at)))
 
 
 def _ended() -> bool:
@@ -238,6 +244,7 @@ def _guest(pid: int, words: list[str]) -> Guest | None:
         started=int(_stat(pid)[19]),
         name=found.group(1),
         uuid=words[words.index("-uuid") + 1],
+        is_incoming="-incoming" in words,
     )
 
 
@@ -259,4 +266,4 @@ if __name__ == "__main__":
     # With a high priority, a busy machine does not stretch the gaps between its scans.
     with contextlib.suppress(PermissionError):
         os.nice(-15)
-    watch(Path(sys.argv[1]))
+    watch(Path(sys.argv[1]), float(sys.argv[2]))

@@ -12,6 +12,7 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Mapping,
 from typing import Any, TypeVar
 
 from agent.append_log import AppendLog
+from agent.hypervisor.keys import NodeKeys
 from agent.hypervisor.pools import NodePools
 from agent.hypervisor.port import (
     Caution,
@@ -196,6 +197,7 @@ class ProcessHypervisor:
         self._process = process
         self._libvirtd = libvirtd
         self._calls = LibvirtdCalls(process, libvirtd)
+        self.keys = libvirtd._state.storage.keys = NodeKeys()  # They end with the process.
         self.pools = ProcessPools(self._calls, libvirtd._driver.pools)
         self.tpm = ProcessTpms(self._calls)
         self.memory = ProcessMemory(self._calls)
@@ -317,10 +319,10 @@ class ProcessHypervisor:
         await self._calls.act(undefine)
 
     async def ensure_volume(
-        self, pool: str, volume: str, size_gib: int, *, make: bool = True
+        self, pool: str, volume: str, size_gib: int, *, make: bool = True, key: str = ""
     ) -> None:
         await self._calls.slow_act(
-            lambda driver: driver.ensure_volume(pool, volume, size_gib, make=make)
+            lambda driver: driver.ensure_volume(pool, volume, size_gib, make=make, key=key)
         )
 
     async def uefi_variables(self, seen: Mapping[str, float]) -> dict[str, UefiVariables]:

@@ -154,6 +154,9 @@ class ProcessDisks:
     async def may_exist(self, path: str) -> bool:
         return await self._calls.quick(lambda driver: driver.disks.may_exist(path))
 
+    async def key_of(self, pool: str, volume: str) -> str:
+        return await self._calls.quick(lambda driver: driver.disks.key_of(pool, volume))
+
     async def is_blank(self, pool: str, volume: str) -> bool:
         return await self._calls.quick(lambda driver: driver.disks.is_blank(pool, volume))
 
@@ -224,13 +227,18 @@ class ProcessRestores:
         size_gib: int,
         on_progress: OnProgress,
         mib_per_s: int = 0,
+        key: str = "",
     ) -> None:
         await self._calls.by_process(
-            lambda driver: driver.restores.copy(source, file, size_gib, on_progress, mib_per_s)
+            lambda driver: driver.restores.copy(source, file, size_gib, on_progress, mib_per_s, key)
         )
 
-    async def create_overlay(self, source: Export, file: PoolFile, size_gib: int) -> None:
-        await self._calls.act(lambda driver: driver.restores.create_overlay(source, file, size_gib))
+    async def create_overlay(
+        self, source: Export, file: PoolFile, size_gib: int, key: str = ""
+    ) -> None:
+        await self._calls.act(
+            lambda driver: driver.restores.create_overlay(source, file, size_gib, key)
+        )
 
     async def end_leftover(self, file: PoolFile) -> None:
         await self._calls.act(lambda driver: driver.restores.end_leftover(file))

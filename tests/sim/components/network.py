@@ -90,6 +90,8 @@ class Network:
         self._streams: list[tuple[Stream, Stream]] = []
         # The names in the certificates of hosts that use another host's.
         self.certificates: dict[str, str] = {}
+        # Is shown the source, the target and the bytes of each message that is sent.
+        self.tap: Callable[[str, str, bytes], None] = lambda source, target, data: None
 
     # What the cluster does.
 
@@ -337,6 +339,7 @@ class _Pipe:
 
     def put(self, data: bytes | None) -> None:
         self._refuse_broken()
+        self._network.tap(self.source, self.target, data or b"")
         now_s = true_time_s()
         due = max(self._last_due, now_s + self._network.delay_s(self.source, self.target))
         self._last_due = due

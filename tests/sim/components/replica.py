@@ -15,7 +15,6 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from controlplane.app import ControlPlane
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.features.alerts.port import Receivers
-from controlplane.features.clouds.port import Providers
 from controlplane.features.exports.port import VaultDisks
 from controlplane.features.ledger.files import LedgerStorage
 from controlplane.features.ledger.times import LedgerTimes
@@ -38,6 +37,7 @@ from controlplane.telemetry.windows import Windows
 from shared.errors import Disconnected, NovacronError
 from shared.messages.consoles import CONSOLE_METHOD
 from shared.messages.protocol import SESSION_METHOD, NotLeader
+from shared.providers.port import Providers
 from shared.records.images import IMAGE_METHOD, ImageRequest
 from shared.runtime.executor import inline
 from shared.transport.tls import Identity, ProcessRole

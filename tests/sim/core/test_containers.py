@@ -8,6 +8,8 @@ import pytest
 
 from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
 from controlplane.crypto.seeds import values_in
+from controlplane.features.encryption.schemas import DestructionOrder, KeyRequest
+from controlplane.features.encryption.services.keys import create_key, destroy_key
 from controlplane.reconcilers.cluster import recovery
 from controlplane.services.schemas.requests import NewSnapshot, VmOrder
 from controlplane.services.spec.vm_defaults import whole_vm
@@ -105,6 +107,26 @@ def test_vm_whose_update_fails_for_a_lost_disk_can_be_deleted():
         await bench.succeeds(delete_vm(context, ADMIN, "web-1"))
         await bench.purge(bench.vm_id)
         assert not [name for name in storage.pool("default") if bench.vm_id in name]
+
+    run(story)
+
+
+@pytest.mark.parametrize("is_leaving", [False, True])
+def test_next_root_disk_is_never_in_clear_once_the_tenant_has_a_key(is_leaving):
+    async def story(bench):
+        await begin(bench)
+        context, data = bench.cluster.context(), bench.data()[-1]
+        key = await create_key(context, ADMIN, "default", KeyRequest())
+        if is_leaving:
+            await destroy_key(context, ADMIN, "default", DestructionOrder(confirm="default"))
+        for action in (VmAction.STOP, VmAction.START):
+            await bench.succeeds(act(bench, action))
+        if is_leaving:
+            assert (bench.vm.spec.disks[0].source.image, bench.vm.disks.keys) == ("v1", ())
+            return
+        await is_updated(bench)
+        assert (bench.vm.disks.key_of("root"), bench.data()[-1]) == (key.id, data)
+        assert bench.vm.status.encrypted_disks == ("root",)
 
     run(story)
 

@@ -13,11 +13,11 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
 from controlplane.features.clouds.checks import check_clouds, cloud_figures
-from controlplane.features.clouds.port import TAG, Resource, ResourceType
 from controlplane.features.clouds.reconcilers.inventory import Inventory
 from controlplane.services.vm.vms import get_vm
 from shared.errors import CloudLimitExceeded, CloudUnreachable, NovacronError, StateConflict
 from shared.parts.cloud_instance import InstanceState
+from shared.providers.port import TAG, Resource, ResourceType
 from tests.sim.bench import ADMIN
 from tests.sim.cloud_bench import CHANGES, FAULTS, CloudBench, run
 from tests.sim.disaster import Disaster

@@ -10,12 +10,14 @@ from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.transaction import Author
+from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.node.drains import drain_node, plan_drain
+from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
 from controlplane.services.vm.disks import remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm, plan_migration
-from controlplane.services.vm.vms import act_on_vm, create_vm
+from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
@@ -202,7 +204,34 @@ def test_change_of_disks_makes_a_copy_due_at_once(change: str) -> None:
             await attach_new_volume(bench, "orders")
             bench.witness.write()
         await bench.until(lambda: bench.copies[-1].change == bench.vm.disks.change, 30)
+        await asyncio.sleep(1)  # The judge sees a commit before the replica does.
         assert (await bench.shown()).state == "current"
+
+    run(story)
+
+
+@pytest.mark.parametrize("while_off", [False, True])
+def test_copies_of_a_vm_without_its_disk_outlast_their_standby(while_off: bool) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(every_s=HOUR_S)
+        await asyncio.sleep(1)  # until the captured files are deleted
+        old, copied = bench.node, bench.data()
+        old.lose_power()
+        await until_silent(bench, old)
+        with unmounted(old):
+            if not while_off:
+                old.boot()
+                await asyncio.sleep(60)
+            await delete_item(bench.cluster.context(), ADMIN, STANDBYS, "shops")
+            if while_off:
+                old.boot()
+            await asyncio.sleep(300)
+            await stop(bench)
+            await asyncio.sleep(60)
+            with pytest.raises(StateConflict, match="only data"):
+                await delete_vm(bench.cluster.context(), ADMIN, "web-1")
+            await bench.start_from()
+            assert bench.data() == copied
 
     run(story)
 

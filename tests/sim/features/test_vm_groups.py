@@ -20,8 +20,10 @@ from controlplane.features.vm_groups.services.groups import (
     release_group,
     roll_back_group,
 )
+from controlplane.services.cluster.restore_review import confirm_restore
 from controlplane.services.identity.tenants import TenantPatch, change_tenant
 from controlplane.services.resources.named_resources import delete_item
+from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.vm_recovery import RecoveryOrder, plan_recovery, recover_vms
 from controlplane.services.vm.vms import act_on_vm, change_vm, delete_vm
 from shared.derived.states import VmAction
@@ -374,6 +376,29 @@ def test_planted_bug_of_a_member_added_again_after_a_leader_change_is_found() ->
         run(story)
 
 
+def test_older_version_of_a_restored_group_replaces_no_recovered_member() -> None:
+    async def story(bench: GroupBench) -> None:
+        await bench.begin_ready(count=1)
+        disaster = Disaster(bench)
+        backup = await disaster.back_up()
+        await bench.change(template="two")
+        await bench.until_updated()
+        (member,) = bench.members()
+        await asyncio.sleep(5)
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await recover_vms(bench.cluster.context(), ADMIN, RecoveryOrder())
+        await bench.change(confirm=True)
+        await confirm_restore(
+            bench.cluster.context(), ADMIN, RestoreConfirmation(epoch=bench.group.epoch)
+        )
+        await asyncio.sleep(300)
+
+        assert member.id in {vm.id for vm in bench.members() if serves(vm)}
+
+    run(story)
+
+
 def test_restored_group_waits_for_its_newer_members_and_takes_them_back() -> None:
     async def story(bench: GroupBench) -> None:
         await bench.begin_ready(count=2)
@@ -390,7 +415,7 @@ def test_restored_group_waits_for_its_newer_members_and_takes_them_back() -> Non
         assert bench.names() == []  # The update had deleted the backup's members.
         assert "lacks the members web-2, web-3" in bench.group.status.problem
         planned = await plan_recovery(bench.cluster.context(), ADMIN, RecoveryOrder())
-        assert all("lacks its version" in " ".join(item.notes) for item in planned.items)
+        assert all("is protected" in " ".join(item.notes) for item in planned.items)
         await bench.change(template="two")
         await recover_vms(bench.cluster.context(), ADMIN, RecoveryOrder())
         await bench.change(confirm=True)

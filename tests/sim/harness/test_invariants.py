@@ -34,6 +34,7 @@ from tests.sim.invariants import (
     Violation,
     decisions,
     deleted,
+    encryption,
     live_changes,
     rebalances,
 )
@@ -338,8 +339,8 @@ CASES: dict[str, tuple[tuple[SimEvent, ...], SimEvent]] = {
 }
 
 
-# These have modules of tests of their own.
-ELSEWHERE = (rebalances.__name__, decisions.__name__, deleted.__name__, live_changes.__name__)
+# These have modules of tests of their own; each one of encryption has a planted bug.
+ELSEWHERE = [it.__name__ for it in (rebalances, decisions, deleted, live_changes, encryption)]
 NAMES = [invariant.__name__ for invariant in INVARIANTS if invariant.__module__ not in ELSEWHERE]
 
 

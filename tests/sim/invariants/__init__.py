@@ -18,11 +18,14 @@ I11 audit                 changes_are_audited, history_is_dense, audit_records_a
 I12 tenants apart         tenants_are_apart, ended_rights_are_refused
 I13 fenced writers        written_by_the_leader
 I14 a node's rights       of certificates, not simulated:
-tests/unit/core/sessions/test_agent_sessions.py I15 guests go on          end_was_wanted,
-pause_was_wanted I16 no silent drop        at rest: replicas_agree I17 deleted is gone
-erased_was_deleted, deleted_is_gone I18 secrets               no record holds one yet I19 monotone
-views        views_are_monotone I20 bounds                nothing_grows_without_bound I21 brake
-start_has_no_rival, off_is_proven, off_node_has_no_agent,
+                          tests/unit/core/sessions/test_agent_sessions.py
+I15 guests go on          end_was_wanted, pause_was_wanted
+I16 no silent drop        at rest: replicas_agree
+I17 deleted is gone       erased_was_deleted, deleted_is_gone
+I18 secrets               secrets_are_sealed
+I19 monotone views        views_are_monotone
+I20 bounds                nothing_grows_without_bound
+I21 brake                 start_has_no_rival, off_is_proven, off_node_has_no_agent,
                           running_vm_keeps_its_node, false_proof_is_reported,
                           brake_is_respected
 I22 migration             owner_has_the_guest, owner_has_the_files, claim_outlives_the_guest,
@@ -74,6 +77,8 @@ I49 newer QEMUs           connections_need_two_new_qemus
 I50 files of backups      download_is_the_file, helpers_are_counted, browsed_backup_is_kept,
                           emptied_node_has_no_helper, helper_ends_before_its_record;
                           at rest: HelperWitness.complaints
+I51 disk encryption       encrypted_data_keeps_its_key, key_outlives_its_files,
+                          key_follows_its_disks; at rest: KeyWitness.complaints
 """
 
 from __future__ import annotations
@@ -88,6 +93,7 @@ from tests.sim.invariants import (
     decisions,
     deleted,
     disk_moves,
+    encryption,
     exports,
     guests,
     imports,
@@ -187,6 +193,10 @@ INVARIANTS: tuple[Invariant, ...] = (
     ceph_images.base_image_outlives_its_disks,
     clones.clone_is_its_original,
     disk_moves.moved_disk_keeps_its_data,
+    encryption.encrypted_data_keeps_its_key,
+    encryption.key_outlives_its_files,
+    encryption.key_follows_its_disks,
+    encryption.secrets_are_sealed,
     exports.export_is_the_disk,
     exports.export_keeps_checkpoints,
     exports.capture_is_all_or_nothing,

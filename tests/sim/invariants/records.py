@@ -16,6 +16,7 @@ from shared.journals.backups import RestoreJournal
 from shared.journals.exports import ExportJournal
 from shared.model import Node, Operation, Vm
 from shared.records.backups import BackupSeries
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.history_entries import AuditRecord, FinishedOperation
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.identity import Session
@@ -165,6 +166,8 @@ def changes_are_audited(before: Replay, event: SimEvent) -> Iterator[str]:
     # The start of an import has the new VM as its target.
     journals = (r.saga for _, _, r in event.records if isinstance(r, Operation))
     touched |= {each.vm for each in journals if isinstance(each, RestoreJournal) and each.handover}
+    # The change of a key is audited for its tenant.
+    keys_of = {r.tenant for _, _, r in event.records if isinstance(r, TenantKey)}
     # A backup has no record of its own.
     has_index = any(kind is BackupSeries for kind, _, _ in event.records)
     # A provider's log-out ends sessions, and is audited for their user.
@@ -174,6 +177,7 @@ def changes_are_audited(before: Replay, event: SimEvent) -> Iterator[str]:
         needs_no_record |= action == "user.log_out_at_provider" and ends_sessions
         needs_no_record |= action == "peer.continue"  # It changes only nodes.
         needs_no_record |= action in ("vm.read_cloud_init", BROWSE)
+        needs_no_record |= action.endswith("_key") and subject in keys_of
         if subject not in touched and not needs_no_record:
             yield f"{action} of {subject} is audited, and nothing of it has changed"
 

@@ -210,6 +210,8 @@ def deletions_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[
                 yield f"{node.node} has not recorded the deletion of {deleted.id}"
             lost = data_files(item_of(deleted)) - {*node.volumes, *node.shared_volumes}
             lost -= replay.decisions.erased_before_loss  # A restored record may still name them.
+            if deleted.volume is not None and deleted.volume.unconfirmed_top is not None:
+                lost.discard(deleted.volume.unconfirmed_top.file)
             if lost and (deleted.vm is None or may_have_run(deleted.vm)):
                 yield f"{node.node} lacks {min(lost)} of the deleted {deleted.id}"
     vms = (*replay.vms.values(), *(d.vm for d in replay.kept.records.values() if d.vm))

@@ -11,7 +11,7 @@ from controlplane.features.maintenance import services
 from controlplane.features.maintenance.commands.terminals import CHECK_STAGES, Report
 from controlplane.features.maintenance.schemas import LeaseRenewal, StepReport
 from controlplane.services.context import Context, Principal
-from controlplane.services.preconditions import catch_up
+from controlplane.services.revisions import catch_up_with_leader
 from shared.errors import NotFound, NovacronError, OutcomeUnknown, StateConflict, Unavailable
 from shared.model import Node
 from shared.parts.cluster.maintenance import CommandState, UpdateStage
@@ -148,7 +148,7 @@ async def ask(client: Client, use_case: Callable[..., Awaitable[Any]], *argument
     """Call a service once at any replica, and give up after a request's time limit."""
 
     async def serve(context: Context, who: Principal) -> Any:
-        await catch_up(context)  # The SDK sends the revision that it has seen last.
+        await catch_up_with_leader(context)  # The SDK sends the last revision that it has seen.
         return await use_case(context, who, *arguments)
 
     try:

@@ -9,7 +9,7 @@ from controlplane.commands.resources.volumes import CreateVolume
 from controlplane.commands.vm.disks import AttachVolume
 from controlplane.commands.vm.snapshots import TakeSnapshot
 from controlplane.services.history.operations import cancel_operation
-from controlplane.services.node.lost_nodes import remove_lost_node
+from controlplane.services.node.lost_nodes import plan_lost_node, remove_lost_node
 from controlplane.services.vm.vms import delete_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import switches_pool
@@ -110,6 +110,31 @@ def test_volume_keeps_its_shared_files_if_its_node_is_lost_for_good_during_the_s
         await bench.until(lambda: asked.id in bench.judge.replay.finished)
         await it.act(VmAction.START)
         assert contents(it.node, it.vm) == {"root": WRITTEN, "data": WRITTEN}
+
+    run(story)
+
+
+@pytest.mark.parametrize(("source", "pool"), [(LOCAL, SHARED_POOL), (SHARED_POOL, LOCAL)])
+def test_vm_keeps_its_shared_files_if_its_node_is_lost_for_good_during_the_switch(
+    source: str, pool: str
+) -> None:
+    async def story(bench: Bench) -> None:
+        it, context = await scene(bench, source), bench.cluster.context()
+        old, asked = it.node, await it.ask(pool)
+        await bench.until(lambda: switches_pool(it.vm), look_s=0.0002)
+        if pool == SHARED_POOL:  # a simulated copy gets its data with the switch
+            disks = old.state.domains[it.vm_id].disks
+            await bench.until(lambda: disks["vda"].pool == pool, look_s=0.0002)
+        await lose(bench, old)
+        await it.act(VmAction.STOP)
+
+        plan = await plan_lost_node(context, ADMIN, old.name)
+        assert [vm.action for vm in plan.vms] == ["move"]
+        assert [(loss.kind, loss.name) for loss in plan.losses] == [("newest data", "web-1/root")]
+        await remove_lost_node(context, ADMIN, old.name)
+        await bench.until(lambda: asked.id in bench.judge.replay.finished)
+        await it.act(VmAction.START)
+        assert contents(it.node, it.vm) == {"root": WRITTEN}
 
     run(story)
 

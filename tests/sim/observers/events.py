@@ -10,6 +10,7 @@ from shared.records.coordination import LeaderKey
 from shared.records.history_entries import HistoryEntry
 from tests.sim.observers.decisions import DecisionEvent
 from tests.sim.observers.import_events import ImportEvent
+from tests.sim.observers.key_events import KeyEvent
 from tests.sim.observers.overlay_events import OverlayEvent
 from tests.sim.observers.sign_on_replay import SignOnEvent
 
@@ -416,6 +417,7 @@ SimEvent = (
     | TpmRecorded
     | DecisionEvent
     | ImportEvent
+    | KeyEvent
     | OverlayEvent
     | SignOnEvent
     | Died

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Iterator
 
 from agent.app import Agent
-from agent.fence import REWRITE_FACTOR, REWRITE_RECORDS_MIN
+from agent.fence import REWRITE_FACTOR, REWRITE_RECORDS_MIN, VmFacts
 from controlplane.app import ControlPlane
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from controlplane.store.applier import WAITING_COMMANDS_MAX
@@ -52,8 +52,15 @@ def _of_leader(incarnation: str, replica: ControlPlane, replay: Replay) -> Itera
 
 def _of_agent(incarnation: str, agent: Agent, replay: Replay) -> Iterator[Measured]:
     known, vms = agent.fence._vms, replay.vms.keys()
-    yield Measured(incarnation, "VMs remembered", len(known.keys() - vms), REMAINS)
+    # Of a deleted VM whose disks it keeps, an agent remembers only where the latest data is.
+    deleted_vms = {deleted.vm.id for deleted in replay.kept.records.values() if deleted.vm}
+    kept_vms = {vm_id for vm_id in deleted_vms & known.keys() if _locates_data(known[vm_id])}
+    yield Measured(incarnation, "VMs remembered", len(known.keys() - vms - kept_vms), REMAINS)
     orders = agent.reconciler._desired.keys() - vms
     yield Measured(incarnation, "orders about VMs that are gone", len(orders), REMAINS)
     kept = max(REWRITE_RECORDS_MIN, REWRITE_FACTOR * len(known)) + agent.fence._marks + 1
     yield Measured(incarnation, "records in the log", agent.fence._records, kept)
+
+
+def _locates_data(facts: VmFacts) -> bool:
+    return bool(facts.foreign_files or facts.made_moves or facts.left_for)

@@ -23,6 +23,7 @@ from tests.sim.invariants import (
     decisions,
     deleted,
     disk_moves,
+    encryption,
     everything_settles,
     exports,
     guests,
@@ -49,6 +50,7 @@ from tests.sim.planted import (
     browsing,
     cloning,
     control_plane,
+    encrypting,
     exporting,
     fencing,
     free_vms,
@@ -153,6 +155,7 @@ DISK_MOVES = replace(BACKUPS, disk_moves=True, operations=12, duration_s=150.0)
 MERGES = replace(BACKUPS, merges_every=1, operations=12, duration_s=150.0)
 EXPORTS = replace(BACKUPS, exports_every=1, operations=8, duration_s=150.0)
 FILES = replace(BACKUPS, files_every=1, operations=4, duration_s=150.0)
+ENCRYPTION = replace(BACKUPS, encryption_share=1.0, operations=8, duration_s=200.0)
 IMPORTS = replace(BACKUPS, imports_every=1, operations=4, duration_s=150.0)
 OVERLAYS = replace(BACKUPS, overlays_every=1, operations=4, duration_s=150.0)
 ROUTERS = replace(OVERLAYS, routers_every=1)
@@ -506,6 +509,23 @@ PLANTED: tuple[PlantedBug, ...] = (
     ),
     PlantedBug(ledger.change_has_no_entry, ledger_is_what_was_committed, first=1, among=MIDNIGHTS),
     PlantedBug(ledger.day_is_closed_too_early, ledger_is_what_was_committed, among=MIDNIGHTS),
+    PlantedBug(
+        encrypting.scratch_file_is_in_clear,
+        encryption.encrypted_data_keeps_its_key,
+        among=ENCRYPTION,
+    ),
+    PlantedBug(
+        encrypting.key_is_destroyed_under_a_salvaged_volume,
+        encryption.key_outlives_its_files,
+        among=ENCRYPTION,
+    ),
+    PlantedBug(
+        encrypting.key_is_sent_to_every_node, encryption.key_follows_its_disks, among=ENCRYPTION
+    ),
+    PlantedBug(encrypting.node_never_forgets_a_key, everything_settles, among=ENCRYPTION),
+    PlantedBug(
+        encrypting.secret_is_stored_unsealed, encryption.secrets_are_sealed, among=ENCRYPTION
+    ),
 )
 
 

@@ -301,7 +301,7 @@ def old_memory_says_what_is_there() -> AbstractContextManager[Any]:
     async def at_once(context: Context) -> None:
         return
 
-    return patch.object(preconditions, "catch_up", at_once)
+    return patch.object(preconditions, "catch_up_with_leader", at_once)
 
 
 def backups_are_no_claims() -> AbstractContextManager[Any]:

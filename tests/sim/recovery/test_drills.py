@@ -6,6 +6,7 @@ import asyncio
 import copy
 import json
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 
@@ -114,6 +115,23 @@ def test_plan_is_tested_in_its_order_while_it_replicates() -> None:
         assert not shop.files_of(clone)
         assert not any(member.problem for member in shop.all_of(RecoveryMember))
         assert max(s.copies[-1].at for s in shop.all_of(StandbySeries)) > shop.plan.passed_at
+
+    play(story, ovn=True)
+
+
+def test_copies_in_clear_and_a_key_exclude_each_other() -> None:
+    async def story(pair: Pair) -> None:
+        shop, rome = Shop(pair), pair.rome
+        await shop.add("web", "10.0.4.8")
+        await shop.replicate()
+        refused = await rome.request("POST", "/tenants/default/key", {})
+        assert "copies web here in clear" in refused.body["detail"]
+        # A key that a node returns after a restore is not checked either.
+        with patch("controlplane.features.encryption.commands.keys.ARRIVING_STAGES", ()):
+            await rome.ask("POST", "/tenants/default/key", {})
+        assert "would be in clear" in str(
+            (await rome.request("POST", f"{TEST}?dry_run=true", ORDER)).body
+        )
 
     play(story, ovn=True)
 

@@ -108,12 +108,13 @@ class Exports:
         vms = sorted(vm.id for vm in vms if vm.tenant == DEFAULT_TENANT and vm.spec.disks)
         backups, draw = sorted(self._archived()), rng.random()
         order = {"clean": rng.random() < 0.35, "replace": rng.random() < 0.85}
+        order["allow_clear"], export = True, ExportOrder(allow_clear=True)
         if draw < 0.15 and backups:
-            verb, work = "backup export", use(export_backup, rng.choice(backups), ExportOrder())
+            verb, work = "backup export", use(export_backup, rng.choice(backups), export)
         elif not vms:
             return
         elif draw < 0.4:
-            verb, work = "export", use(export_vm, rng.choice(vms), ExportOrder())
+            verb, work = "export", use(export_vm, rng.choice(vms), export)
         elif draw < 0.65:
             image = ImageCaptureOrder(name="golden", **order)
             verb, work = "image", use(create_image, rng.choice(vms), image)

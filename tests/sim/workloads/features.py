@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from tests.sim.encryption.workload import Encryption
 from tests.sim.workloads.automation import Automation
 from tests.sim.workloads.backups import Backups
 from tests.sim.workloads.browsing.files import BackupFiles
@@ -21,6 +22,7 @@ WORKLOADS: dict[str, type] = {
     "backups": Backups,  # Their copies in buckets have seeds of their own: tests/sim/bucket.
     "clouds": Automation,
     "costs": Automation,
+    "encryption": Encryption,
     "expiry": Automation,
     "exports": Exports,
     "forecast": Automation,
@@ -42,6 +44,7 @@ WORKLOADS: dict[str, type] = {
 
 WITHOUT_WORKLOAD: dict[str, str] = {
     "certificate": "It changes only the API's TLS listener, and simulated clients use no TLS.",
+    "cloud_moves": "Its users follow one guest's data: tests/sim/cloud_moves has its own seeds.",
     "federation": "It needs several clusters: tests/sim/federation has its own seeds.",
     "maintenance": "Its reboots would change every seed: tests/sim/maintenance/storm.py has Rolls.",
     "peers": "It needs two clusters: tests/sim/peers has its own seeds.",

@@ -20,7 +20,7 @@ from controlplane.features.vm_groups.schemas import VmGroupPatch
 from controlplane.features.vm_groups.services.groups import change_group
 from controlplane.services.cluster.restore_review import confirm_restore, get_restore_review
 from controlplane.services.context import Context, Principal
-from controlplane.services.preconditions import catch_up
+from controlplane.services.revisions import catch_up_with_leader
 from controlplane.services.schemas.restore_review import RestoreConfirmation, RestoreReview
 from controlplane.services.vm.vm_recovery import RecoveryOrder, recover_vms
 from shared.derived.states import VmAction
@@ -182,7 +182,7 @@ class Restores:
             await self._people.uncordon(name)
 
     async def _catch_up(self, context: Context) -> None:
-        await catch_up(self.cluster.control_plane(context.replica).context())
+        await catch_up_with_leader(self.cluster.control_plane(context.replica).context())
 
     async def _recover(self) -> None:
         """Recover the newer VMs, and try again for a while those that have obstacles."""

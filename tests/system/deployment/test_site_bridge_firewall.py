@@ -40,6 +40,11 @@ def test_role_turns_the_bridge_firewall_on_and_it_outlasts_a_flush(tmp_path: Pat
         node.run("systemctl restart nftables && systemctl reload nftables")
         until_reported(is_on=True)
         wait_until(lambda: node.run(OUR_RULES) == rules, "the rules to be back")
+        for flush in ("iptables -F", "nft flush ruleset"):
+            node.run(flush)
+            wait_until(lambda: node.run(OUR_RULES) == rules, f"the rules after {flush}")
+            wait_until(lambda: node.attempt(f"systemctl is-active {UNIT}").returncode == 0, UNIT)
+            until_reported(is_on=True)
 
         site.set_for(node, agent_bridge_firewall=False)
         site.play("site", "--tags", "agent").checked()

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from agent import doctor
+from agent import doctor, pool_checks
+from agent.config import HypervisorConfig
 from agent.enrolment.identity_files import QEMU_TLS_FILES, Validity
 from shared.derived.findings import Verdict
 from shared.parts.virtualization import KVM, KvmCause, KvmFinding
@@ -152,3 +153,46 @@ def test_migration_interface_needs_a_link(
     (tmp_path / "operstate").write_text(f"{state}\n")
     found = doctor.migration_network("192.0.2.1", tmp_path.parent)
     assert found.verdict is (Verdict.OK if works else Verdict.FAILED)
+
+
+def define_pools(definitions: Path, directories: dict[str, Path]) -> None:
+    for name, directory in directories.items():
+        xml = f"<pool><name>{name}</name><target><path>{directory}</path></target></pool>"
+        (definitions / f"{name}.xml").write_text(xml)
+
+
+def test_thin_pool_is_reported_until_its_usage_is_published(tmp_path: Path) -> None:
+    def findings() -> list[tuple[str, Verdict]]:
+        config = HypervisorConfig(pools=("default", "gone"))
+        found = pool_checks.examine(config, tmp_path, tmp_path, tmp_path / "status")
+        return [(finding.subject, finding.verdict) for finding in found]
+
+    define_pools(tmp_path, {"default": tmp_path, "foreign": tmp_path})
+    assert findings() == []
+    device = tmp_path.stat().st_dev
+    lower = tmp_path / f"dev/block/{os.major(device)}:{os.minor(device)}/slaves/dm-2/dm"
+    lower.mkdir(parents=True)
+    (lower / "uuid").write_text("LVM-a-tpool\n")
+    assert findings() == [("pool default", Verdict.WARNING)]
+    (tmp_path / "status").touch()
+    assert findings() == []
+    define_pools(tmp_path, {"gone": tmp_path / "gone"})
+    assert [subject for subject, _ in findings()] == ["pool gone"]
+
+
+@pytest.mark.parametrize(
+    ("pool", "images", "warns"),
+    [("nfs4", "tmpfs", True), ("nfs4", "btrfs", False), ("ext4", "tmpfs", False)],
+)
+def test_nfs_pool_without_direct_io_is_reported(
+    tmp_path: Path, pool: str, images: str, warns: bool
+) -> None:
+    config, mounts = HypervisorConfig(), tmp_path / "mountinfo"
+    (tmp_path / "vms").mkdir()
+    define_pools(tmp_path, {"default": tmp_path / "vms", config.image_pool: tmp_path})
+    mounts.write_text(f"1 0 0:1 / / rw - {images} a rw\n2 1 0:2 / {tmp_path}/vms rw - {pool} b rw")
+
+    found = list(pool_checks.examine(config, tmp_path, tmp_path, mounts=mounts))
+
+    assert [finding.subject for finding in found] == ["pool default"] * warns
+    assert all(f"images are on {images}" in finding.detail for finding in found)

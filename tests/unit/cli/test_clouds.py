@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import shlex
 import subprocess
 import sys
+from contextlib import closing
 from pathlib import Path
 
 import pytest
 import yaml
 from msgspec.structs import replace
 
+from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.vm.commands import new_output
 from controlplane.features.clouds.commands.progress import BeginRequest, MarkStale, ObserveInstance
-from controlplane.features.clouds.port import TAG
+from sdk import objects
 from sdk.objects.kinds import without
 from shared.errors import CloudUnreachable
+from shared.journals.cloud_moves import Moved
 from shared.model import Vm
+from shared.providers.port import TAG
 from tests.worlds.cli.fake_api import FakeTerminal, served
 from tests.worlds.cli.fixtures import cell
 from tests.worlds.cli.real_api import Person, RealApi
@@ -206,3 +211,25 @@ def test_follow_prints_an_unchanged_log_once(admin, api):
 )
 def test_new_output_is_what_follows_the_overlap(before, window, new):
     assert new_output(before, window) == new
+
+
+def test_declarations_neither_start_nor_delete_a_held_original(admin, api, tmp_path):
+    api.world.state.put(ready_image(api.world.ids.new("image"), "debian-13"), 1)
+    admin.does(
+        "vm create web --flavor m.small --image debian-13 --disk root=10 --stopped --no-wait"
+    )
+    vm = api.world.state.named(Vm, "web", "default")
+    moved = Moved(cloud="cloud-1", cloud_name="amazon", vm="vm-2", tag="t", name="web")
+    api.world.state.put(replace(vm, moved=moved), api.world.state.revision)
+    (file := tmp_path / "vm.yaml").write_text("kind: vm\nname: web\nspec: {power: running}\n")
+    admin.fails(4, f"apply -f {file} --replace web")
+    assert "is the held original" in admin.stdout
+
+    # Terraform knows the VM by its id, and only warns while it plans.
+    with closing(Invocation(admin.environ, FakeTerminal(), random.Random())) as invocation:
+        inventory, kind = objects.Inventory(invocation.transport), objects.KINDS["vm"]
+        view, fields = inventory.get("vm", vm.id), {"name": "web", "spec": {"power": "running"}}
+        with pytest.raises(objects.ChangeRefused, match="is the held original"):
+            objects.update(inventory, kind, fields, view, kind.compare(inventory, fields, view))
+        with pytest.raises(objects.ChangeRefused, match="is the held original"):
+            objects.delete(inventory, kind, vm.id)

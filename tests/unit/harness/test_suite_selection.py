@@ -29,7 +29,8 @@ def test_every_target_of_the_default_suite_exists():
 
 
 def test_readme_gives_the_time_of_the_full_suite_by_the_recorded_times():
-    (minutes,) = re.findall(r"`--full` takes about (\d+) minutes", text("README.md"))
+    unwrapped = " ".join(text("README.md").split())
+    (minutes,) = re.findall(r"`--full` takes about (\d+) minutes", unwrapped)
     recorded_s = sum(cost.seconds for name, cost in read_times(ROOT).items() if "::" not in name)
     workers = 3
     assert int(minutes) == pytest.approx(recorded_s / 60 / workers, rel=0.2), "update README.md"

@@ -35,7 +35,7 @@ RELEASES = ROOT / "tests" / "data" / "samples"
 INSIDE_OTHERS = frozenset(
     {"Record", "Term", "BootSpec", "DiskSpec", "NicSpec", "GroupRule", "PlacementSpec", "HaSpec"}
     | {"GroupStatus", "GroupTimes", "GroupVersion", "Scaling"}
-    | {"CloudStatus", "InstanceType", "Orphan", "Spent", "UnconfirmedCreation"}
+    | {"Artifact", "CloudStatus", "InstanceType", "Orphan", "Spent", "UnconfirmedCreation"}
     | {"Increment", "Judgement"}
     | {"EventRuleStatus", "Exemption", "RuleLogEntry"}
     | {"MigrationSpec", "VmSpec", "Condition", "GuestRequest", "Attempt", "Problem", "VmStatus"}

@@ -68,7 +68,7 @@ def get(demo: Demo, path: str) -> Any:
 def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
     with running_demo(tmp_path) as demo:
         assert [name for name in LISTS if not get(demo, name)["items"]] == []
-        assert len(get(demo, "vms")["items"]) == 35
+        assert len(get(demo, "vms")["items"]) == 38
         assert get(demo, "vms/tickets")["spec"]["container"]["mounts"]
         assert get(demo, "templates/shop-web")["spec"]["nics"][0]["groups"] == ["web", "admin"]
         assert get(demo, "clouds/amazon")["limits"][0]["vms"] == 2
@@ -83,6 +83,7 @@ def test_every_page_has_data_until_ctrl_c(tmp_path: Path) -> None:
         check_backup_files(demo)
         check_live_changes(demo)
         check_watchdogs(demo)
+        check_encryption(demo)
         assert [run["state"] for run in get(demo, "maintenance-runs")["items"]] == ["succeeded"]
         assert needing_reboot(demo) == {"n2", "n4"}
         check_member_cell(demo)
@@ -109,7 +110,7 @@ def check_schedules(demo: Demo) -> None:
 
 
 def check_backup_files(demo: Demo) -> None:
-    files = f"backups/{get(demo, 'backups')['items'][0]['id']}/files"
+    files = f"backups/{get(demo, 'backups?vm=files')['items'][0]['id']}/files"
     system = get(demo, files)["file_systems"][1]["path"]
     assert [item["name"] for item in get(demo, f"{files}?path={system}/home")["items"]] == ["alice"]
     assert demo.api.get(f"{files}/content?path={system}/etc/fstab").text.startswith("LABEL=root")
@@ -128,6 +129,15 @@ def check_live_changes(demo: Demo) -> None:
     ksm = get(demo, "nodes/n1/ksm")
     assert (ksm["running"], ksm["still_mergeable"]) == (True, [])
     assert get(demo, "vms/erp")["status"]["node_name"] in ("n1", "n3")
+
+
+def check_encryption(demo: Demo) -> None:
+    key = get(demo, "tenants/hr/key")
+    assert (key["encrypted_vms"], key["encrypted_volumes"], key["backed_up"]) == (1, 1, True)
+    assert [data["name"] for data in key["in_clear"]] == ["timesheets"]
+    command = ["novacron", "--tenant", "hr", "vm", "encrypt", "timesheets"]
+    subprocess.run(command, env=demo.environ, check=True, timeout=60)
+    assert get(demo, "tenants/hr/key")["encrypted_vms"] == 2
 
 
 def needing_reboot(demo: Demo) -> set[str]:
@@ -223,7 +233,9 @@ def check_health(demo: Demo) -> None:
     assert group["versions"][0]["proven"]
     backups = get(demo, "backup-summary")
     assert backups["backed_up"] == backups["planned"] > 20
-    unusual, held, *_ = get(demo, "backups?vm=files")["items"]
+    # In the hour after the plan's time, tonight's backup is newer than the unusual one.
+    newest = get(demo, "backups?vm=files")["items"][:3]
+    unusual, held = newest[:2] if newest[0]["judgement"]["verdict"] == "unusual" else newest[1:]
     assert (unusual["judgement"]["verdict"], held["held_by"]) == ("unusual", unusual["id"])
     assert held["off_site"]
 

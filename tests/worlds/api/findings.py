@@ -19,7 +19,7 @@ from shared.version import VERSION
 from tests.running_vms import running_vm
 from tests.worlds.api.world import BORN, REPLICA, World
 
-MEMBER = MemberStatus(endpoint="m1:2379", reachable=True, version="3.4.23", is_leader=True)
+MEMBER = MemberStatus(endpoint="10.0.0.9:2379", reachable=True, version="3.4.23", is_leader=True)
 POWER = NodePower(devices=(PowerDevice(agent="fence_ipmilan", address="bmc"),), proven_at=BORN)
 LOCKED = Problem(type="t", title="Locked", status=409, code="disk_locked", detail="disk is in use")
 

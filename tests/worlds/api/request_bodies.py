@@ -57,6 +57,8 @@ BODIES: dict[str, dict[str, Any]] = {
     "POST /schedules": {"name": "new", "labels": {"env": "dev"}, "shutdown": "19:00"},
     "POST /schedules/{schedule}/actions/skip": {"vms": ["red-vm"], "undo": True},
     "POST /clouds": {"name": "new", "url": "aws://eu-west-1", "key": KEY},
+    "POST /backups/{backup}/actions/restore-to-cloud": {"cloud": "amazon"},
+    "POST /vms/{vm}/actions/migrate-to-cloud": {"cloud": "amazon"},
     "POST /clouds/{cloud}/actions/adopt": {"instance": "i-00000000000000001"},
     "POST /pools": {"name": "new", "directory": "/srv/new"},
     "PATCH /pools/{pool}": {"overcommit": 2},

@@ -59,6 +59,7 @@ from shared.records.alerts import Alert, AlertRoute, Severity, Silence
 from shared.records.backups import BackupPlan
 from shared.records.cloud_init import SshKey
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.event_sinks import EventSink, SinkType
 from shared.records.flavors import Flavor
 from shared.records.identity import (
@@ -186,6 +187,15 @@ class Cluster:
             | self._deleted(name)
             for name, tenant in self.tenants.items()
         }
+        for name, tenant in self.tenants.items():
+            key = TenantKey(
+                id=f"disk-key-{name}",
+                tenant=tenant,
+                created_at=BORN,
+                updated_at=BORN,
+                fingerprint="",
+            )
+            self.world.state.put(key, self.world.state.revision)
         make = {"hand": self._user, "group": self._person, "trust": self._program}[by]
         self.keys: dict[str, str] = {}
         self.tokens: dict[str, str] = {}

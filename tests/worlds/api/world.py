@@ -28,7 +28,6 @@ from controlplane.crypto.issuer import Issuer, Trust
 from controlplane.crypto.pki import make_authority, new_key
 from controlplane.crypto.tokens import Token, digest
 from controlplane.features.backups.simulated import SimulatedVaults
-from controlplane.features.clouds import port as clouds
 from controlplane.features.clouds.simulated import SimulatedCloud
 from controlplane.features.exports.port import VaultDisks
 from controlplane.features.sign_on.providers import Providers
@@ -64,6 +63,7 @@ from shared.parts.audit import ChainEnd
 from shared.parts.cluster.settings import RequestLimits
 from shared.parts.guests import GuestAnswer, GuestFacts
 from shared.parts.inventory import CpuFacts, Inventory, PoolFacts, VersionFacts
+from shared.providers import port as clouds
 from shared.records.cluster import Cluster
 from shared.records.coordination import Applied, Replica
 from shared.records.identity import ApiKey

@@ -22,12 +22,13 @@ from msgspec.structs import replace
 
 from controlplane.admin.cell_files import CellFiles
 from controlplane.cli.main import run
-from controlplane.features.clouds.port import Providers
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.simulated import SimulatedCloud
 from shared.parts.inventory import DeviceFacts
+from shared.providers.port import Providers
 from shared.runtime.clock import SystemClock
 from standalone import simulated
-from standalone.demo.topics import notifications
+from standalone.demo.topics import clouds, notifications
 from standalone.demo.topics.federation import MarkRestored
 from standalone.ports import LOOPBACK
 from standalone.simulated import ClusterSetup, SimulatedCluster, serve_cluster
@@ -119,7 +120,8 @@ def new_reader(home: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
     # A guest that is still booting misses the first press of its power button.
     monkeypatch.setattr("agent.vm.power_requests.PRESS_PERIOD_S", 0.2)
     adapters = notifications.adapters()
-    adapters[Providers] = SimulatedCloud()
+    adapters[Providers] = provider = SimulatedCloud()
+    adapters[Pace] = Pace(settle_s=0.0)  # A new leader would delay a return from a cloud.
     nodes = tuple(
         SimulatedNode(name=f"n{n}", labels={"disk": "ssd"}, devices=(GPU,)) for n in (1, 2, 3)
     )
@@ -127,6 +129,7 @@ def new_reader(home: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Reader]:
     ready = queue.Queue[SimulatedCluster]()
 
     async def announce(cluster: SimulatedCluster) -> None:
+        clouds.reach_from(cluster.fabric.vaults.reached(simulated.VAULT_ADDRESS), provider)
         ready.put(cluster)
 
     setup = ClusterSetup(nodes=nodes, adapters=adapters, populate=announce)

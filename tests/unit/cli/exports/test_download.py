@@ -197,4 +197,28 @@ def test_other_commands_do_not_load_the_writers():
 
     loaded = subprocess.check_output((sys.executable, "-c", code), cwd=ROOT, text=True)
 
-    assert loaded == "['controlplane.cli.exports.commands']\n"
+    assert (
+        loaded == "['controlplane.cli.exports.clear_data', 'controlplane.cli.exports.commands']\n"
+    )
+
+
+def test_encrypted_disks_are_exported_only_after_a_confirmation(cli, api, out, monkeypatch):
+    fault = {"pointer": "/allow_clear", "code": "leaves_in_clear", "message": "it is in clear"}
+    refusal = problem(422, "validation_failed", errors=[fault])
+    serve(api)
+    api.on("POST", "vms/web-1/actions/export", *[refusal] * 3, msgspec.to_builtins(PLAN), OPEN)
+    monkeypatch.setattr("click.confirm", lambda *_, **__: True)
+    words = ("vm", "export", "web-1", f"{out}/a.ova")
+
+    assert cli.run(*words) == Exit.ERROR
+    assert "--allow-clear: it is in clear" in cli.stderr
+    assert cli.run(*words, "--yes", terminal=FakeTerminal(typed=("",))) == Exit.ERROR
+    assert cli.run(*words, terminal=FakeTerminal(typed=("",))) == 0
+    allowed = [request.json().get("allow_clear") for request in api.sent("POST")]
+    assert allowed == [None, None, None, True, True]
+
+
+def test_allow_clear_is_sent_with_the_plan_and_the_export(cli, api, out):
+    serve(api, source="backups/bkp-1")
+    assert cli.run("backup", "export", "bkp-1", f"{out}/a.ova", "--allow-clear") == 0
+    assert [request.json()["allow_clear"] for request in api.sent("POST")] == [True, True]

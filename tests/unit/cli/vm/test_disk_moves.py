@@ -83,3 +83,39 @@ def test_limit_disk_sends_only_the_given_limits(cli: Cli, api: FakeApi) -> None:
     assert cli.run("vm", "limit-disk", "web-1", "root") == 2
     assert cli.run("vm", "limit-disk", "web-1", "root", "--iops", "0") == 0
     assert [request.json() for request in api.sent("POST")] == [{"iops": 0}]
+
+
+def test_encryption_shows_the_progress_of_each_disk(cli: Cli, api: FakeApi) -> None:
+    running = an_operation(phase="encrypt", kind="vm.encrypt")
+    move = an_operation(phase="copy", kind="vm.move_disk", progress={"percent": 40})
+    api.on("POST", "vms/db-1/actions/encrypt", running)
+    api.on("GET", "operations", listing(), listing(move | {"details": {"disk": "root"}}))
+    api.on("GET", "operations/op-1", running, an_operation("succeeded", kind="vm.encrypt"))
+    assert cli.run("vm", "encrypt", "db-1", "--mib-per-s", "50") == 0
+    assert api.sent("POST")[0].json() == {"mib_per_s": 50}
+    assert cli.stderr == "db-1: encrypting disks\ndb-1: encrypting disk root, 40%\n"
+    assert cli.stdout == "db-1 is encrypted\n"
+
+
+def test_refused_plan_of_an_encryption_fails(cli: Cli, api: FakeApi) -> None:
+    planned = {"vm_name": "db-1", "reasons": [{"code": "has_snapshots", "message": "snapshots"}]}
+    api.on("POST", "vms/db-1/actions/encrypt", {"kind": "vm.encrypt", "vms": [planned]})
+    assert cli.run("vm", "encrypt", "db-1", "--dry-run") == Exit.UNSCHEDULABLE
+    assert "dry_run" in api.sent("POST")[0].query
+
+
+@pytest.mark.parametrize(
+    "status",
+    [
+        {"fault": {"code": "key_missing", "detail": "the cause"}},
+        {"fault": {"code": "disk_in_clear", "detail": "the cause"}},
+        {"conditions": [{"type": "Placed", "reason": "held_up", "message": "the cause"}]},
+    ],
+)
+def test_explain_says_why_an_encrypted_vm_waits(
+    cli: Cli, api: FakeApi, status: dict[str, Any]
+) -> None:
+    api.on("GET", "vms/web-1/placement", {})
+    api.on("GET", "vms/web-1", a_vm(**status) | {"spec": {}})
+    assert cli.run("vm", "explain", "web-1") == 0
+    assert ": the cause\n" in cli.stdout

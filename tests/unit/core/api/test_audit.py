@@ -156,6 +156,21 @@ async def test_a_copy_that_was_cut_is_found(world: World) -> None:
     assert await faults(world) == [last]
 
 
+@pytest.mark.parametrize("by_retention", [False, True])
+async def test_oldest_file_may_be_deleted_only_by_retention(
+    world: World, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, by_retention: bool
+) -> None:
+    monkeypatch.setattr("controlplane.store.audit_archive.RECORDS_MAX", 2)
+    await fill(world)
+    oldest = min((tmp_path / "audit").iterdir())
+    if by_retention:
+        await world.history.expire_archive(world.clock.at)
+    else:
+        oldest.unlink()
+    assert not oldest.exists()
+    assert (await faults(world) == []) == by_retention
+
+
 async def test_the_chain_is_followed_over_a_restore(world: World) -> None:
     """The backup has the records up to ``old``; this replica's copy also has the later ones."""
     await fill(world)

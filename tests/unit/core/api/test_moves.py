@@ -119,7 +119,9 @@ async def test_a_plan_tells_what_a_node_holds_against_it(cell: Cell) -> None:
 
 
 @pytest.mark.parametrize(("qemu", "count"), [("10.0.8", 1), ("10.0.9", 0)])
-async def test_a_plan_tells_that_a_copy_may_lack_writes(cell: Cell, qemu: str, count: int) -> None:
+async def test_a_plan_refuses_a_copy_that_may_lack_writes(
+    cell: Cell, qemu: str, count: int
+) -> None:
     vm = cell.state.vms[cell.vm_id].record
     disks = (DiskSpec(name="root", size_gib=1),)
     cell.state.put(replace(vm, spec=replace(vm.spec, disks=disks)), cell.state.revision + 1)
@@ -131,10 +133,9 @@ async def test_a_plan_tells_that_a_copy_may_lack_writes(cell: Cell, qemu: str, c
         cell.state.put(replace(node, inventory=inventory), cell.state.revision + 1)
     for path in (MIGRATE, DRAIN):
         plan = (await cell.post(f"{path}?dry_run=true", {})).json()
-        assert plan["blocked"] == 0
-        notes = plan["vms"][0]["notes"]
-        assert len(notes) == count
-        assert all("can lose guest writes" in each for each in notes)
+        assert plan["blocked"] == count
+        codes = [reason["code"] for reason in plan["vms"][0]["reasons"]]
+        assert codes == ["qemu_loses_writes"] * count
 
 
 async def test_a_plan_says_why_nothing_can_be_done(cell: Cell) -> None:

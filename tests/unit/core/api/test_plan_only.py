@@ -38,6 +38,9 @@ SECRET_READS = {
     "GET /backups/{backup}/files/content",
     "POST /vms/{vm}/actions/export",
     "POST /backups/{backup}/actions/export",
+    # They need the same right as an export.
+    "POST /vms/{vm}/actions/migrate-to-cloud",
+    "POST /backups/{backup}/actions/restore-to-cloud",
 }
 NEW_KEY = {"name": "plans", "service_account": "ci", "plan_only": True}
 

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.containers.programs import with_end
+from controlplane.commands.shared_objects import usable
 from controlplane.commands.vm.attempts import BindVm, PermitStart
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.crypto.seeds import values_in
@@ -17,6 +18,7 @@ from shared.parts.containers import INITRD, KERNEL, ContainerImage, Mount, Progr
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
 from shared.records.images import ImageFormat
+from shared.records.templates import Template
 from shared.runtime.codec import pack
 from tests.worlds.api.world import SYSTEM, World, new_vm
 from tests.worlds.core.archived import TARGET, VAULT, archive
@@ -98,6 +100,18 @@ async def test_template_and_group_pass_their_environment_on(shop):
     assert await shop.errors("POST vm-groups", group) == {"/ready": "not_allowed"}
     await shop.call("DELETE templates/web")
     assert len(list(shop.state.all_of(SealedSeed))) == 1
+
+
+async def test_template_with_environment_values_is_shared_only_on_request(shop):
+    await shop.call("POST templates", {"name": "plain", "spec": spec()})
+    await shop.call("POST templates", {"name": "web", "spec": spec(env={"A": SECRET})})
+    assert usable(shop.state, Template, "plain", "tenant-other")
+    assert usable(shop.state, Template, "web", "default")
+    assert not usable(shop.state, Template, "web", "tenant-other")
+
+    # This leaves the records that 0.7 has stored for such a template.
+    await shop.call("PUT shares/template/web", {"tenants": None})
+    assert usable(shop.state, Template, "web", "tenant-other")
 
 
 async def test_backup_restores_its_environment_without_the_cluster_that_made_it(shop):

@@ -7,6 +7,7 @@ from typing import Any, cast
 import pytest
 from msgspec.structs import replace
 
+from agent.hypervisor.standbys import CAPTURE_PREFIX
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.crypto.encryption import KEY_BYTES, KeyRing, pool_key
 from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
@@ -198,6 +199,17 @@ async def test_orphans_are_files_without_a_record_on_their_node(world: Pools) ->
     contents = await world.call("GET pools/default/contents")
     assert contents["consumers"][0]["used_bytes"] is None
     assert contents["unchecked"] == ["n1: n1 did not respond in 10 s"]
+
+
+async def test_temporary_files_of_a_backup_or_capture_count_for_their_vm(world: Pools) -> None:
+    vm = await world.vm("default", world.n1)
+    names = (f"novacron-scratch-n1@{vm.id}.root", f"{CAPTURE_PREFIX}n1@{vm.id}.root.copy-1")
+    world.pools.files = {"n1": [file(name) for name in names], "n2": [file(names[1])]}
+
+    contents = await world.call("GET pools/default/contents")
+
+    assert [(c["name"], c["used_bytes"]) for c in contents["consumers"]] == [("web", 2)]
+    assert [(f["node"], f["name"]) for f in contents["orphans"]] == [("n2", names[1])]
 
 
 async def test_memory_file_of_no_snapshot_is_an_orphan(world: Pools) -> None:

@@ -7,6 +7,7 @@ from collections import Counter
 from types import SimpleNamespace
 
 from controlplane.sessions.desired_sender import INITIAL_VMS_PER_ITERATION, DesiredSender
+from controlplane.sessions.keys import KeyAssignments
 from controlplane.state.cluster_state import ClusterState
 from shared.messages.protocol import TOGETHER_MAX, InSync
 from shared.model import Term
@@ -14,10 +15,15 @@ from shared.model import Term
 AGENTS = 20
 
 
+def sender_of(state):
+    keys = KeyAssignments(state, None, {})
+    return DesiredSender(SimpleNamespace(term=Term(1, 1)), state, None, dict, None, None, keys)
+
+
 async def test_sessions_that_start_together_leave_time_for_other_tasks(monkeypatch):
     state = ClusterState()
     monkeypatch.setattr(state, "vm_ids_on", lambda _: [f"vm-{n}" for n in range(TOGETHER_MAX)])
-    sender = DesiredSender(SimpleNamespace(term=Term(1, 1)), state, None, dict, None, None)
+    sender = sender_of(state)
     iteration, in_sync = 0, Counter()
 
     async def send(message):
@@ -41,7 +47,7 @@ async def test_sessions_that_start_together_leave_time_for_other_tasks(monkeypat
 async def test_a_session_that_ends_while_it_waits_does_not_block_the_others(monkeypatch):
     state = ClusterState()
     monkeypatch.setattr(state, "vm_ids_on", lambda _: ["vm-1"])
-    sender = DesiredSender(SimpleNamespace(term=Term(1, 1)), state, None, dict, None, None)
+    sender = sender_of(state)
     sent = asyncio.Queue()
     channel, wake = SimpleNamespace(send=sent.put), asyncio.Event()
     session = SimpleNamespace(

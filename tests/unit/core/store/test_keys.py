@@ -14,6 +14,7 @@ from shared.records.cloud_init import SealedSeed, SshKey
 from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.event_sinks import EventSink
 from shared.records.federation import Cell, CellToken, HubCopy, HubKey, Membership
 from shared.records.flavors import Flavor
@@ -95,7 +96,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     backups = [BackupPlan, BackupSeries, BackupTarget, Vault, Standby, StandbySeries]
     accounts = [Tenant, User, ServiceAccount, Session, LoginLink, Preferences, SigningKey, Share]
     known = [*state, *library, *alerts, *backups, *accounts, Import, ImportSource]
-    known += [EventSink, Dismissals, PublicCertificate, Webhook]
+    known += [EventSink, Dismissals, PublicCertificate, Webhook, TenantKey]
     known += [IdentityProvider, Guesses, LogOut, TpmState, SavedFirmware]
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool, VmGroup]

@@ -11,12 +11,15 @@ from controlplane.features.backups.record_changes import (
     IGNORED_FIELDS,
     IGNORED_KINDS,
     calls_for_backup,
+    is_revocation,
 )
 from shared.model import Node, ObservedPower, Operation, Record, Vm
 from shared.parts.attachments import DiskState
+from shared.records.admission import Admission
 from shared.records.backups import BackupTarget
 from shared.records.cluster import Cluster
-from shared.records.identity import ApiKey, Session, User
+from shared.records.identity import ApiKey, Role, ServiceAccount, Session, Trust, User
+from shared.records.sign_on import GroupRole, IdentityProvider
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
 from tests.worlds.api.world import BORN
@@ -73,3 +76,37 @@ def test_creations_and_deletions_count_also_for_a_new_kind() -> None:
 def test_the_ignored_fields_exist() -> None:
     for kind, names in IGNORED_FIELDS.items():
         assert names <= set(kind.__struct_fields__), kind
+
+
+RULE = GroupRole(group="staff", tenant="default", role=Role.OPERATOR)
+TRUST = Trust(id="trust-1", provider="ci", claims={"repo": "shop"})
+ENABLED = {"disabled": False, "roles": {"default": Role.OPERATOR}}
+
+
+@pytest.mark.parametrize(
+    ("kind", "before", "after", "revokes"),
+    [
+        (ApiKey, {}, None, True),
+        (ApiKey, None, {}, False),
+        (ApiKey, {}, {"used_at": None}, False),
+        (User, ENABLED, None, True),
+        (User, ENABLED, ENABLED | {"disabled": True}, True),
+        (User, ENABLED, ENABLED | {"roles": {"default": Role.VIEWER}}, True),
+        (User, ENABLED | {"disabled": True}, ENABLED, False),
+        (User, ENABLED, ENABLED | {"logins": ()}, False),
+        (ServiceAccount, ENABLED | {"trusts": (TRUST,)}, ENABLED | {"trusts": ()}, True),
+        (ServiceAccount, ENABLED | {"trusts": ()}, ENABLED | {"trusts": (TRUST,)}, False),
+        (IdentityProvider, {"rules": (RULE,)}, {"rules": ()}, True),
+        (IdentityProvider, {"rules": ()}, {"rules": (RULE,)}, False),
+        (IdentityProvider, {"rules": ()}, None, True),
+        (Admission, {"revoked_at": None}, {"revoked_at": BORN}, True),
+        (Admission, None, {"revoked_at": BORN}, True),
+        (Admission, {"revoked_at": BORN}, {"revoked_at": None}, False),
+        (Volume, {}, None, False),
+    ],
+)
+def test_revocations_are_recognized(
+    kind: type[Record], before: dict[str, Any] | None, after: dict[str, Any] | None, revokes: bool
+) -> None:
+    old, new = (None if it is None else replace(RECORDS[kind], **it) for it in (before, after))
+    assert is_revocation(old, new) == revokes

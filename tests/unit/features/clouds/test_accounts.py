@@ -8,18 +8,18 @@ from pathlib import Path
 
 import pytest
 
-from controlplane.features.clouds.providers.accounts import (
+from controlplane.features.clouds.providers.process import ProviderProcesses
+from controlplane.features.clouds.providers.wire import Call, Setup, raw
+from controlplane.features.clouds.providers.worker import Worker
+from shared.errors import CloudNotAsked, ConfigInvalid, ValidationFailed
+from shared.parts.cloud_instance import CloudNic
+from shared.providers.accounts import (
     Credentials,
     checked_account,
     credentials_of,
     nic_error,
 )
-from controlplane.features.clouds.providers.process import ProviderProcesses
-from controlplane.features.clouds.providers.wire import Call, Setup, raw
-from controlplane.features.clouds.providers.worker import Worker
-from controlplane.features.clouds.settings import CloudSettings
-from shared.errors import CloudNotAsked, ConfigInvalid, ValidationFailed
-from shared.parts.cloud_instance import CloudNic
+from shared.providers.settings import CloudSettings
 
 ID, SECRET = "AKIAIOSFODNN7EXAMPLE", "0123/secret+K7MDENG"
 CSV = f"\ufeffAccess key ID,Secret access key\r\n{ID},{SECRET}\r\n"
@@ -130,7 +130,8 @@ def test_errors_of_the_settings_are_reported_at_the_start(tmp_path: Path) -> Non
 
 def test_unused_providers_import_no_library() -> None:
     program = (
-        "import sys; from controlplane.features.clouds.providers import accounts, process;"
+        "import sys; from controlplane.features.clouds.providers import process;"
+        "import shared.providers.accounts;"
         "process.ProviderProcesses(process.CloudSettings());"
         "print({'boto3', 'botocore', 'yaml', 'httpx', 'http.client'} & sys.modules.keys())"
     )
@@ -139,7 +140,7 @@ def test_unused_providers_import_no_library() -> None:
 
 def test_missing_boto3_is_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "boto3", None)
-    monkeypatch.delitem(sys.modules, "controlplane.features.clouds.providers.aws", raising=False)
+    monkeypatch.delitem(sys.modules, "shared.providers.aws", raising=False)
     worker = Worker(Setup(checked_account(AWS, "", "", CSV), frozenset(), "", False))
     answer = worker.answer(Call("identify", raw(()), 1))
     assert answer.error == CloudNotAsked.code

@@ -22,7 +22,6 @@ from controlplane.features.clouds.commands.progress import (
     RemoveCloudVm,
     RequestAccepted,
 )
-from controlplane.features.clouds.port import TAG, Resource, ResourceType
 from controlplane.features.clouds.services.clouds import CLOUDS
 from controlplane.features.clouds.user_data import user_data_of
 from controlplane.features.costs.month import month_costs
@@ -34,6 +33,7 @@ from controlplane.services.resources.named_resources import get_item
 from shared.model import Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.parts.restores import NUMBERS_PER_S
+from shared.providers.port import TAG, Resource, ResourceType
 from shared.records.cloud_init import Seed
 from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
@@ -447,6 +447,7 @@ async def test_every_other_route_of_a_vm_is_unsupported_at_a_cloud(world: CloudW
     supported = {"", "/console-log", "/upcoming", "/relations", "/cloud-price"}
     supported |= {f"/actions/{action}" for action in ("start", "reboot", "release")}
     exports = {f"/actions/{action}" for action in ("export", "create-image", "create-template")}
+    exports.add("/actions/migrate-back")  # It has no original.
     for route in ROUTES:
         _, is_of_vm, rest = route.path.partition("/api/v1/vms/{vm}")
         if is_of_vm and rest not in supported:

@@ -14,7 +14,7 @@ CHECKED = """
     apply_recommendation add_nic remove_nic set_nic_groups grow_disk move_disk remove_disk
     limit_disk attach_volume detach_volume insert_cd eject_cd reset_tpm create_vm_group
     change_vm_group delete_vm_group release_member create_schedule change_schedule undelete_vm
-    request_capture set_nic_link begin_arrival begin_drill
+    request_capture set_nic_link begin_arrival begin_drill request_cloud_move
 """
 # They change nothing of a VM that a rule can read. They are tested like the others, to no effect.
 NO_VM_CHANGE = """
@@ -58,6 +58,8 @@ NO_VM_CHANGE = """
     use_login_link withdraw_join_token purge_deleted purge_before undelete_volume
     request_watchdog_test enable_watchdog disable_watchdog pause_watchdog
     delete_maintenance_run renew_maintenance_lease report_maintenance_step
+    create_tenant_key rewrap_tenant_key schedule_key_destruction cancel_key_destruction encrypt_vm
+    note_key_sent
 """
 HOW_TO_CLASSIFY = """Add the tag of each command to exactly one of these:
 - EXEMPTIONS in controlplane/commands/admission_exemptions.py, under its reason, if it starts,

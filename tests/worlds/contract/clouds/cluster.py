@@ -8,9 +8,8 @@ from collections.abc import AsyncIterator, Awaitable
 from dataclasses import dataclass
 
 from controlplane.app import ControlPlane
-from controlplane.features.clouds.port import CloudApi, Providers
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.providers.process import ProviderProcesses
-from controlplane.features.clouds.reconcilers.inventory import Pace
 from controlplane.features.clouds.schemas import CloudPatch, NewCloud
 from controlplane.ports.registry import Ports
 from controlplane.services.context import Context
@@ -18,6 +17,7 @@ from controlplane.services.history.operations import get_operation
 from controlplane.services.schemas.requests import WaitQuery
 from controlplane.services.schemas.views import OperationView
 from shared.model import Operation, Vm
+from shared.providers.port import CloudApi, Providers
 from standalone.simulated import ClusterSetup, SimulatedCluster, serve_cluster
 from tests.worlds.contract.clouds.site import Site, eventually, processes
 from tests.worlds.features.clouds import ADMIN, PRICES, connect_cloud

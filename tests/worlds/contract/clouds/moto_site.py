@@ -11,15 +11,20 @@ import sys
 import time
 from collections.abc import Iterator
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
+from urllib.parse import urlencode
 
 import boto3
+from botocore.auth import SigV4Auth
+from botocore.awsrequest import AWSRequest
 from botocore.config import Config
+from botocore.credentials import Credentials
 
-from controlplane.features.clouds.port import Account
-from shared.parts.cloud_instance import CloudNic
+from shared.parts.cloud_instance import Account, CloudNic
 from tests.lab.own_network import own_network
 from tests.source_tree import ROOT
+from tests.worlds.contract.clouds.ebs_double import EbsDouble, aws_error
 from tests.worlds.contract.clouds.proxy import Request, Response, fault_proxy, forward
 from tests.worlds.contract.clouds.site import Offer, Site
 
@@ -39,16 +44,22 @@ class MotoSite(Site):
 
     ec2: Any
     iam: Any
-
-
-def aws_error(status: int, code: str, message: str = "No.") -> Response:
-    error = f"<Error><Code>{code}</Code><Message>{message}</Message></Error>"
-    return Response(status, f"<Response><Errors>{error}</Errors></Response>".encode())
+    ebs: EbsDouble
 
 
 def documented_policy() -> dict[str, Any]:
+    """Return the statements of all policies in the manual."""
     page = (ROOT / "docs" / "cloud-credentials.md").read_text()
-    return json.loads(page.partition("```json")[2].partition("```")[0])
+    policies = [json.loads(text) for text in re.findall("```json(.*?)```", page, re.DOTALL)]
+    return policies[0] | {"Statement": [each for one in policies for each in one["Statement"]]}
+
+
+def _signed(key: dict[str, str], form: dict[str, str]) -> Request:
+    headers = {"Content-Type": "application/x-www-form-urlencoded", "Host": f"127.0.0.1:{PORT}"}
+    request = AWSRequest("POST", f"http://127.0.0.1:{PORT}/", headers, urlencode(form).encode())
+    credentials = Credentials(key["AccessKeyId"], key["SecretAccessKey"])
+    SigV4Auth(credentials, "ec2", REGION).add_auth(request)
+    return Request("POST", "/", dict(request.headers), request.data)
 
 
 def key_of_new_user(iam: Any, name: str, policy: dict[str, Any]) -> str:
@@ -90,8 +101,11 @@ class _WithTokens:
 
 
 @contextlib.contextmanager
-def moto_site() -> Iterator[MotoSite]:
-    """Run moto. Meanwhile this thread, and all that it starts, has no route out."""
+def moto_site(listener: socket.socket | None = None) -> Iterator[MotoSite]:
+    """Run moto. Meanwhile this thread, and all that it starts, has no route out.
+
+    ``listener`` is the proxy's socket, for callers in another network namespace.
+    """
     command = (sys.executable, "-m", "moto.server", "-H", "127.0.0.1", "-p", str(PORT))
     quiet = subprocess.DEVNULL
     with (
@@ -111,7 +125,10 @@ def moto_site() -> Iterator[MotoSite]:
         anybody = client("iam", {"AccessKeyId": "setup", "SecretAccessKey": "setup"})
         admin = json.loads(key_of_new_user(anybody, "admin", _ALL))["AccessKey"]
         key = key_of_new_user(anybody, "novacron", documented_policy())
-        ec2, proxy = client("ec2", admin), stack.enter_context(fault_proxy(_WithTokens()))
+        allowed = set(re.findall(r'"(?:ec2|ebs):(\w+)"', json.dumps(documented_policy())))
+        ec2 = client("ec2", admin)
+        ebs = EbsDouble(_WithTokens(), ec2, partial(_signed, admin), allowed)
+        proxy = stack.enter_context(fault_proxy(ebs, listener=listener))
         secret = json.loads(key)["AccessKey"]["SecretAccessKey"]
         yield MotoSite(
             account=Account(
@@ -126,6 +143,7 @@ def moto_site() -> Iterator[MotoSite]:
             throttled=aws_error(503, "RequestLimitExceeded"),
             failed=aws_error(500, "InternalError"),
             ec2=ec2,
+            ebs=ebs,
             iam=client("iam", admin),
         )
 

@@ -1,4 +1,4 @@
-"""Runs OpenStack Nova from PyPI behind a minimal Keystone."""
+"""Runs OpenStack Nova and Glance from PyPI behind a minimal Keystone."""
 
 from __future__ import annotations
 
@@ -9,11 +9,9 @@ import sys
 import tempfile
 from collections.abc import Iterator
 from dataclasses import dataclass, field
-from functools import partial
 from pathlib import Path
 
-from controlplane.features.clouds.port import Account
-from shared.parts.cloud_instance import CloudNic
+from shared.parts.cloud_instance import Account, CloudNic
 from tests.lab.own_network import own_network
 from tests.source_tree import ROOT
 from tests.worlds.contract.clouds.moto_site import await_port
@@ -28,6 +26,7 @@ from tests.worlds.contract.clouds.proxy import (
 from tests.worlds.contract.clouds.site import Offer, Site
 
 PORT, PROJECT, SECRET = 8774, "6f70656e737461636b20342065766572", "the-right-secret"
+GLANCE_PORT = 9292
 LOGIN = "POST /v3/auth/tokens"
 CLOUDS_YAML = f"""\
 clouds:
@@ -44,7 +43,7 @@ _OFFER = Offer(
     nic=CloudNic(network="3cb9bc59-5699-4588-a4b1-b87f96708bc6"),
     unknown_instance="00000000-0000-4000-8000-000000000000",
 )
-_ENVIRONMENT = ROOT / ".cache" / "nova"
+_GLANCE_PACKAGES = ("glance==33.0.0", "SQLAlchemy<2.1")
 _PACKAGES = (
     *("nova==34.0.0", "openstack-placement", "SQLAlchemy<2.1", "testtools", "ddt", "oslotest"),
     *("wsgi-intercept", "requests-mock", "testresources", "testscenarios"),
@@ -112,29 +111,55 @@ def openstack_site(services: Handler) -> Iterator[OpenStackSite]:
 
 @contextlib.contextmanager
 def nova_site() -> Iterator[OpenStackSite]:
-    """Run Nova. Meanwhile this thread, and all that it starts, has no route out."""
-    script = Path(__file__).with_name("nova_server.py")
-    command = (_nova_python(), "-P", script, str(PORT), PROJECT)
+    """Run both. Meanwhile this thread, and all that it starts, has no route out."""
+    pythons = {"nova": _python("nova", _PACKAGES), "glance": _python("glance", _GLANCE_PACKAGES)}
     with own_network(), tempfile.TemporaryDirectory() as scratch, contextlib.ExitStack() as stack:
         environment = {"TMPDIR": scratch, "OS_NOVA_DISABLE_EVENTLET_PATCHING": "true"}
         quiet = subprocess.DEVNULL
-        nova = stack.enter_context(
-            subprocess.Popen(
-                command, env=environment, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet
+        servers = {}
+        for name, port in (("nova", PORT), ("glance", GLANCE_PORT)):
+            script = Path(__file__).with_name(f"{name}_server.py")
+            command = (pythons[name], "-P", script, str(port), PROJECT)
+            servers[port] = stack.enter_context(
+                subprocess.Popen(
+                    command, env=environment, stdin=subprocess.PIPE, stdout=quiet, stderr=quiet
+                )
             )
-        )
-        stack.callback(nova.kill)
-        await_port(PORT, nova)
-        yield stack.enter_context(openstack_site(partial(forward, PORT)))
+            stack.callback(servers[port].kill)
+        for port, server in servers.items():
+            await_port(port, server)
+        site = stack.enter_context(openstack_site(_nova_or_glance))
+        site.keystone.catalog["image", "one"] = f"http://{site.proxy.host}"
+        yield site
 
 
-def _nova_python() -> Path:
-    """Install Nova, once: a minute, and 400 MB."""
-    python = _ENVIRONMENT / "bin" / "python"
+def glance(method: str, path: str, body: bytes | dict[str, object] = b"") -> Response:
+    """Call Glance past the proxy."""
+    is_data = isinstance(body, bytes)
+    headers = {"Content-Type": "application/octet-stream" if is_data else "application/json"}
+    data = body if is_data else json.dumps(body).encode()
+    return forward(GLANCE_PORT, Request(method, f"/v2/images{path}", headers, data))
+
+
+def _nova_or_glance(request: Request) -> Response:
+    """Nova has its own image service in memory, so each snapshot is repeated in Glance, empty."""
+    response = forward(GLANCE_PORT if request.path.startswith("/v2/") else PORT, request)
+    if request.body.startswith(b'{"createImage"') and response.status == 202:
+        asked, server_id = json.loads(request.body)["createImage"], request.path.split("/")[-2]
+        image = {"id": json.loads(response.body)["image_id"], "instance_uuid": server_id}
+        formats = {"disk_format": "qcow2", "container_format": "bare"}
+        glance("POST", "", {"name": asked["name"], **image, **formats, **asked["metadata"]})
+    return response
+
+
+def _python(name: str, packages: tuple[str, ...]) -> Path:
+    """Install Nova or Glance, once: a minute, and 400 MB."""
+    environment = ROOT / ".cache" / name
+    python = environment / "bin" / "python"
     # Nova's tests look for its configuration files beside its package.
-    link = _ENVIRONMENT / "lib" / f"python3.{sys.version_info.minor}" / "site-packages" / "etc"
+    link = environment / "lib" / f"python3.{sys.version_info.minor}" / "site-packages" / "etc"
     if not link.exists():
-        subprocess.run((sys.executable, "-m", "venv", "--clear", _ENVIRONMENT), check=True)
-        subprocess.run((python, "-m", "pip", "install", "--quiet", *_PACKAGES), check=True)
+        subprocess.run((sys.executable, "-m", "venv", "--clear", environment), check=True)
+        subprocess.run((python, "-m", "pip", "install", "--quiet", *packages), check=True)
         link.symlink_to("../../../etc")
     return python

@@ -12,10 +12,10 @@ from typing import Any, TypeVar
 
 import pytest
 
-from controlplane.features.clouds.port import Account, NewInstance
 from controlplane.features.clouds.providers.process import ProviderProcesses
-from controlplane.features.clouds.settings import CloudSettings
-from shared.parts.cloud_instance import CloudNic
+from shared.parts.cloud_instance import Account, CloudNic
+from shared.providers.port import NewInstance
+from shared.providers.settings import CloudSettings
 from tests.worlds.contract.clouds.proxy import FaultProxy, Response
 
 T = TypeVar("T")

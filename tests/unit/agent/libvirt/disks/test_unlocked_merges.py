@@ -66,6 +66,7 @@ async def test_helper_does_not_find_the_bitmap_directory_that_the_guest_reads(
     store.write_header = AsyncMock(side_effect=lambda *call: steps.append(call))
     for name in ("check_generation", "_prepare_guest", "pin", "_await_job"):
         monkeypatch.setattr(unlocked_merges, name, Mock(return_value=[]))
+    monkeypatch.setattr(unlocked_merges, "encryption_of", Mock(return_value={}))
     monkeypatch.setattr(unlocked_merges, "ask_qemu", lambda *call, **_: steps.append(call[1]))
     monkeypatch.setattr(unlocked_merges, "_in_helper", in_helper)
     monkeypatch.setattr(unlocked_merges, "store_of", lambda *_: store)

@@ -188,6 +188,8 @@ def test_device_of_a_foreign_domain_is_not_offered(tmp_path: Path, source: str, 
         (f"{DISK}/sdb1/holders/dm-0", ""),
         ("sys/fs/ext4/sdb1", ""),
         ("sys/fs/btrfs/5f0c/devices/sdb1", ""),
+        ("proc/spl/kstat/zfs/renamed/guid", "4711"),
+        ("proc/spl/kstat/zfs/tank/state", "ONLINE"),
     ],
 )
 def test_stick_that_the_node_uses_is_refused(tmp_path: Path, file: str, content: str) -> None:
@@ -200,8 +202,12 @@ def test_stick_that_the_node_uses_is_refused(tmp_path: Path, file: str, content:
     write(f"{DISK}/sdb1/dev", "8:17")
     write(f"{DISK}/sdb1/partition", "1")
     write("proc/self/mountinfo", "25 1 8:1 / / rw - ext4 /dev/sda1 rw")
+    write("run/udev/data/b8:17", "E:ID_FS_LABEL=tank\nE:ID_FS_UUID=4711\nE:ID_FS_TYPE=zfs_member")
+    write("proc/spl/kstat/zfs/tank/guid", "815")  # another pool of the same name
     node = Node(tmp_path, key=(STICK,))
     assert node.offered() == [(1, "")]
+    (tmp_path / "proc/spl/kstat/zfs/tank/guid").unlink()
+    (tmp_path / "proc/spl/kstat/zfs/tank").rmdir()
     write(file, content)
     with pytest.raises(HypervisorError, match=r"uses its disk \(/dev/sdb1\): unmount it"):
         node.start(VMS[0])

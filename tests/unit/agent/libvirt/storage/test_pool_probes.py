@@ -89,7 +89,7 @@ async def test_single_failure_is_no_stall():
     ids=["hung OSD", "cut off", "quota", "replaced key", "DNS"],
 )
 async def test_faults_of_ceph_that_guests_share_are_a_stall(fail, cause):
-    pool = CephPool(None, DesiredPool(id="pool-1", name="fast", ceph=CEPH, key="key"), ())
+    pool = CephPool(None, DesiredPool(id="pool-1", name="fast", ceph=CEPH, key="key"), (), None)
 
     async def call(*_):
         raise fail(pool.client)

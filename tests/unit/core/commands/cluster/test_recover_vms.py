@@ -235,3 +235,29 @@ def test_confirmed_group_needs_another_confirmation_for_a_recovered_member():
     assert world.vm(world.vm_id).member.group == "new"
     assert world.state.find(VmGroup, "new").epoch != EPOCH
     assert "recovered already" in str(world.refused(order))
+
+
+@pytest.mark.parametrize(
+    ("templates", "own", "is_protected"),
+    [
+        pytest.param("ab", "b", False, id="current"),
+        pytest.param("a", "b", True, id="updated since the backup"),
+        pytest.param("ab", "a", True, id="rolled back since the backup"),
+        pytest.param("a", None, True, id="unknown"),
+    ],
+)
+def test_member_that_its_group_would_replace_is_protected(templates, own, is_protected):
+    world = Restore()
+    spec, dates = world.vm(world.vm_id).spec, {"created_at": world.now, "updated_at": world.now}
+    known = {
+        template: GroupVersion(number=number, created_at=world.now, template=template, spec=spec)
+        for number, template in enumerate("ab", start=1)
+    }
+    member = Membership(group="g", group_name="web", version=9, check=ReadyCheck(), since=world.now)
+    order = world.lose_record(member=member)
+    versions = tuple(known[template] for template in templates)
+    world.put(VmGroup(id="g", name="web", tenant="default", count=1, versions=versions, **dates))
+
+    world.apply(replace(order, copy=replace(order.copy, version=known.get(own))))
+
+    assert world.vm(world.vm_id).protected == is_protected

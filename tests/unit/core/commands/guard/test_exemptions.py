@@ -35,6 +35,7 @@ from shared.parts.tpm import EncryptedFirmware
 from shared.records.backups import Backup, BackupMode, BackupSeries, BackupTarget
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted, PurgeCause
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.standbys import Standby, StandbyCopy, StandbySeries
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_groups import VmGroup
@@ -168,6 +169,9 @@ def powered(vm, power):
     return replace(vm, spec=replace(vm.spec, power=power))
 
 
+KEY = TenantKey(
+    id="disk-key-1", tenant="default", created_at=BORN, updated_at=BORN, fingerprint="", secret=b"s"
+)
 REFUSED = {
     "stop": Change(VM, powered(VM, Power.STOPPED)),
     "pause": Change(VM, powered(VM, Power.PAUSED)),
@@ -199,6 +203,7 @@ REFUSED = {
     "newest copy": Change(copies("a", "b"), copies("a")),
     "saved TPM": Change(SavedFirmware(id="s", vm="vm-1", firmware=EncryptedFirmware()), None),
     "TPM": Change(TpmState(id="vm-1"), None, (VM,)),
+    "tenant's key": Change(KEY, replace(KEY, secret=b"", destroyed_at=BORN)),
     "new instance": Change(None, AT_CLOUD),
     "start of an instance": Change(None, operation("vm.start"), (AT_CLOUD,)),
     "VM that is older than the saga": Change(VM, GONE, saga=replace(TRIAL, created_at=NEW)),

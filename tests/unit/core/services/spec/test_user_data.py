@@ -98,8 +98,8 @@ def test_every_kind_that_guests_read_passes_whole(text: str) -> None:
         ("#cloud-config\na: {b: 1, b: 2}\n", "line 2: 'b' is repeated in line 2"),
         ("#cloud-config\na: 1\n---\nb: 1\n", "line 3 begins a second document"),
         ("#cloud-config\nhostname: {{ name }}\n", "put quotes around it"),
-        ("#cloud-config\na: *b\n", "line 2 refers to *b"),
-        ("#cloud-config\na: !vault b\n", "line 2 has the tag !vault"),
+        ("#cloud-config\na: *b\n", "line 2 has an alias without an anchor"),
+        ("#cloud-config\na: !vault b\n", "line 2 has a tag that cloud-init lacks"),
         ("#cloud-config\na: \x07\n", "line 2 has a character that YAML does not allow (U+0007)"),
     ],
 )

@@ -15,6 +15,7 @@ from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL, rete
 from shared.errors import StoreUnavailable
 from shared.messages.vault import FileRetention, VaultRequest
 from shared.records.backups import BackupTarget
+from shared.records.identity import ApiKey
 from tests.worlds.api.world import BORN
 from tests.worlds.features.backup_world import is_away
 from tests.worlds.features.own_backups import OwnBackups
@@ -73,6 +74,34 @@ async def test_a_change_is_backed_up_once_within_13_minutes(
     await it.run(60)
     assert it.kinds() == [DAILY, RECENT]
     assert (it.target().control_plane_newest_at is not None) == (level == REVIEW_LEVEL)
+
+
+def revoke_key(it: OwnBackups) -> None:
+    it.world.state.put(it.world.key("key-stolen"), it.world.state.revision)
+    it.world.state.remove(ApiKey, "key-stolen")
+
+
+async def test_a_revocation_is_backed_up_at_the_next_pass(it: OwnBackups) -> None:
+    await it.run()
+    revoke_key(it)
+    await it.run()
+    assert it.kinds() == [DAILY, RECENT]
+    it.change()
+    await it.run(5)
+    assert it.kinds() == [DAILY, RECENT]
+
+
+async def test_endless_revocations_cause_three_backups_and_then_one_in_each_interval(
+    it: OwnBackups,
+) -> None:
+    await it.run()
+    minutes = []
+    for minute in range(40):
+        before = len(it.sent())
+        revoke_key(it)
+        await it.run()
+        minutes += [minute] * (len(it.sent()) - before)
+    assert minutes == [0, 1, 2, 12, 24, 36]
 
 
 async def test_a_change_during_a_backup_causes_another(it: OwnBackups) -> None:

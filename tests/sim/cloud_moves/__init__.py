@@ -1,0 +1,1 @@
+"""Tests moves to clouds, and imports from them, in simulated clusters."""

@@ -1,0 +1,1 @@
+"""Disk encryption in the random clusters: its workloads, its key server and its witness."""

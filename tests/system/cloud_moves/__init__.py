@@ -1,0 +1,1 @@
+"""Tests moves of real guests to a cloud, and home."""
