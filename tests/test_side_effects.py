@@ -82,7 +82,6 @@ CALLED_BY_USE_CASES: dict[str, str] = {
 # The public functions of services that take a principal and check nothing.
 UNCHECKED: dict[str, str] = {
     "ask_helper": "its callers have found the backup in the principal's scope",
-    "action_command": "names the author of a use case's command",
     "begin_sign_on": "begins a login",
     "change_command": "names the author of a use case's command",
     "check_reads_events": "checks the caller's rights in all tenants",

@@ -12,6 +12,7 @@ from controlplane.services.context import Context, Principal
 from controlplane.services.operation_starts import start_notes
 from controlplane.services.schemas.price_views import CloudOffer
 from controlplane.services.schemas.requests import NewVm
+from controlplane.services.scope import authorize_purge
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.states import VmAction
 from shared.errors import FieldError
@@ -47,6 +48,8 @@ def action_command(
     if vm.cloud is not None:
         return context.ports[CloudVms].action(principal, vm, action)
     if action is VmAction.DELETE:
+        if purge:
+            authorize_purge(context, principal, vm)
         return DeleteVm(vm_id=vm.id, by=principal.author, purge=purge)
     by, notes = principal.author, start_notes(context, vm, action)
     return ActOnVm(

@@ -52,6 +52,8 @@ class Permission(enum.StrEnum):
     VMS_WRITE = "vms:write"
     VMS_CONSOLE = "vms:console"
     VMS_EXPORT = "vms:export"
+    # Deletes the data of VMs and volumes that an undelete could bring back.
+    VMS_PURGE = "vms:purge"
     NODES_READ = "nodes:read"
     NODES_WRITE = "nodes:write"
     OPERATIONS_READ = "operations:read"

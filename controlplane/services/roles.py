@@ -41,7 +41,7 @@ IN_TENANT: dict[Role, frozenset[Permission]] = {
     Role.TENANT_ADMIN: _OPERATES
     | _resources(Role.TENANT_ADMIN, "in_tenant")
     | _can("read", "audit")
-    | {Permission.DISK_KEYS_WRITE},
+    | {Permission.DISK_KEYS_WRITE, Permission.VMS_PURGE},
 }
 IN_CLUSTER: dict[Role, frozenset[Permission]] = {
     Role.VIEWER: _VIEWS | _VIEWS_CELL | _resources(Role.VIEWER, "in_cluster"),

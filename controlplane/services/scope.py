@@ -10,6 +10,8 @@ import shlex
 from collections.abc import Callable, Sequence
 from typing import Any, NewType, TypeVar, cast
 
+from controlplane.commands.deleted.keeping import why_final
+from controlplane.commands.standby_series import why_copies_stay
 from controlplane.services.context import EVERY_TENANT, Context, Permission, Principal
 from controlplane.services.other_tenants import other_tenants_hint
 from controlplane.state.cluster_state import ClusterState, Versioned
@@ -19,6 +21,7 @@ from shared.derived.vm_properties import is_deleted
 from shared.errors import Forbidden, NotFound
 from shared.model import Node, Record, Vm
 from shared.records.images import Image
+from shared.records.volumes import Volume
 
 R = TypeVar("R", bound=Record)
 UseCase = TypeVar("UseCase", bound=Callable[..., Any])
@@ -47,6 +50,22 @@ def authorize(
         elif principal.scope.limit:
             either += " with this API key or trust, which is limited to one tenant"
         raise Forbidden(f"{principal.name} does not have the permission {either}")
+
+
+def authorize_purge(context: Context, principal: Principal, item: Vm | Volume) -> None:
+    """Raise Forbidden if a purge would end an undelete that the principal may not prevent.
+
+    Whoever may delete may purge what a deletion would not keep, and a VM that only a purge deletes.
+    """
+    state = context.state
+    if Permission.VMS_PURGE in principal.permissions or why_final(state, item):
+        return
+    if isinstance(item, Vm) and why_copies_stay(item, state.standby_series_of(item.id)):
+        return
+    raise Forbidden(
+        f"{principal.name} does not have the permission {Permission.VMS_PURGE.value}: delete "
+        f"{item.name!r} without --purge, or ask an administrator of its tenant"
+    )
 
 
 def needs(*permissions: Permission) -> Callable[[UseCase], UseCase]:

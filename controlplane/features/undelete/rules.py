@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
-from datetime import datetime
+from datetime import datetime, timedelta
 from typing import Protocol, TypeVar
 
 from controlplane.commands.restored import may_lack_record
@@ -20,6 +20,9 @@ R = TypeVar("R", bound=Record)
 
 # For each tenant, of VMs and of volumes. A record takes a few kB of etcd and of each replica.
 KEPT_MAX = 200
+# Beyond that limit, what has existed for less goes first. Otherwise whoever may not purge could
+# push a VM out by creating and deleting others.
+SHORT_LIFE = timedelta(days=1)
 # Purging begins this far above a pool's reserve: a tenth of its size, within these bounds. The
 # upper one is what guests write in two minutes at 1 GiB/s.
 MARGIN_FRACTION, MARGIN_MIN_GIB, MARGIN_MAX_GIB = 0.1, 1.0, 128.0
@@ -64,7 +67,13 @@ def over_limit(records: Iterable[Deleted]) -> Iterator[Deleted]:
             groups[deleted.tenant, deleted.kind].append(deleted)
     for group in groups.values():
         if len(group) > KEPT_MAX:
-            yield from sorted(group, key=purge_order)[:-KEPT_MAX]
+            yield from sorted(group, key=_limit_order)[:-KEPT_MAX]
+
+
+def _limit_order(deleted: Deleted) -> tuple[bool, tuple[bool, datetime, str]]:
+    item = deleted.vm or deleted.volume
+    assert item is not None, "it is one of the two"
+    return deleted.deleted_at - item.created_at >= SHORT_LIFE, purge_order(deleted)
 
 
 def why_orphaned(records: Records, deleted: Deleted) -> str:

@@ -31,7 +31,7 @@ from controlplane.services.resources.named_resources import (
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.schemas.requests import DeletionQuery
 from controlplane.services.schemas.views import OperationView
-from controlplane.services.scope import find_vm, needs
+from controlplane.services.scope import authorize_purge, find_vm, needs
 from controlplane.services.spec.validation import name_faults, pool_faults
 from controlplane.services.vm.disks import check_capacity
 from controlplane.state.cluster_state import ClusterState, Versioned
@@ -153,6 +153,9 @@ async def delete_volume(
     context: Context, principal: Principal, reference: str, query: DeletionQuery
 ) -> VolumeView:
     """Delete a volume and return it; a dry run commits nothing. Raises Forbidden, NotFound."""
+    if query.purge:
+        volume = find_seen(context, principal, VOLUMES, reference).record
+        authorize_purge(context, principal, volume)
     kind = replace(VOLUMES, delete=partial(_deletion, purge=query.purge))
     return await delete_item(context, principal, kind, reference)
 

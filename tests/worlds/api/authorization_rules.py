@@ -24,6 +24,7 @@ OWN_BY_LOGIN = Needs(NO_ROLE, NO_ROLE)
 ONLY_HUB = Needs(NO_ROLE, NO_ROLE)
 READ = Needs(VIEWER, VIEWER)
 CHANGE = Needs(OPERATOR, OPERATOR)
+PURGE = Needs(ADMIN, ADMIN)
 SEE_MEMBERS = Needs(ADMIN, VIEWER)
 SET_MEMBERS = Needs(ADMIN, ADMIN)
 SEE_CELL = Needs(NO_ROLE, VIEWER)
@@ -110,11 +111,11 @@ RULES: dict[str, Needs] = {
     "GET /deleted-vms": READ,
     "GET /deleted-vms/{deleted_vm}": READ,
     "POST /deleted-vms/{deleted_vm}/actions/undelete": CHANGE,
-    "DELETE /deleted-vms/{deleted_vm}": CHANGE,
+    "DELETE /deleted-vms/{deleted_vm}": PURGE,
     "GET /deleted-volumes": READ,
     "GET /deleted-volumes/{deleted_volume}": READ,
     "POST /deleted-volumes/{deleted_volume}/actions/undelete": CHANGE,
-    "DELETE /deleted-volumes/{deleted_volume}": CHANGE,
+    "DELETE /deleted-volumes/{deleted_volume}": PURGE,
     "GET /templates": READ,
     "POST /templates": CHANGE,
     "GET /templates/{template}": READ,

@@ -99,7 +99,7 @@ def _test(context: Context, principal: Principal, reference: str, order: DrillOr
     if names := sorted(vm.name for vm in drill_vms(plan, left)):
         raise StateConflict(
             f"the VMs of the last test still exist ({some(names)}): delete them first (novacron vm "
-            f"rm --purge $(novacron vm ls -l {TEST_LABEL}={plan.name} -o name))"
+            f"rm $(novacron vm ls -l {TEST_LABEL}={plan.name} -o name))"
         )
     return BeginDrill(
         target=plan.id,

@@ -97,14 +97,14 @@ async def plan_volume(
     return plan_view("volume.undelete", (), cluster_revision(context.state))
 
 
-@needs(Permission.VMS_WRITE)
+@needs(Permission.VMS_WRITE, Permission.VMS_PURGE)
 async def purge_vm(
     context: Context, principal: Principal, reference: str, _: DryRunQuery
 ) -> DeletedView:
     return await _purge(context, principal, "vm", reference)
 
 
-@needs(write_permission(Volume))
+@needs(write_permission(Volume), Permission.VMS_PURGE)
 async def purge_volume(
     context: Context, principal: Principal, reference: str, _: DryRunQuery
 ) -> DeletedView:

@@ -12,11 +12,12 @@ from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.undelete.commands.purging import NoteMarked
 from controlplane.features.webhooks.event_text import EVENTS_PAGE, page_of
 from shared.messages.deleted import MarkResult
-from shared.model import NicSpec
+from shared.model import NicSpec, Vm
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
 from shared.records.history_entries import Event
 from shared.records.identity import Role
+from shared.records.volumes import Volume
 from tests.worlds.api.deleted import deleted_vm, report_removal, running_vm, used_volume
 from tests.worlds.api.tenant_world import make_user, token_of
 from tests.worlds.api.world import World, new_vm
@@ -210,6 +211,35 @@ async def test_volume_is_kept_and_undeleted_unless_it_is_purged(world):
     assert (back["id"], back["name"]) == (volume_id, "old")
     assert (await world.call("GET volumes/old"))["deleting"]
     assert (await world.call("GET deleted-volumes"))["items"] == []
+
+
+@pytest.mark.parametrize("role", [Role.OPERATOR, Role.TENANT_ADMIN])
+async def test_only_administrators_purge_what_an_undelete_could_bring_back(world, role):
+    is_allowed = role is Role.TENANT_ADMIN
+    deleted_vm(world)
+    batched, single, volume_id = running_vm(world, "a"), running_vm(world, "b"), used_volume(world)
+    token = token_of(world, make_user(world, "ada", {"default": role}))
+    login = {"authorization": f"Bearer {token}"}
+
+    for path in ("deleted-vms/web-1", "vms/b?purge=true", "volumes/orders?purge=true"):
+        if is_allowed:
+            await world.call(f"DELETE {path}", **login)
+        else:
+            assert "vms:purge" in (await world.call(f"DELETE {path}", None, 403, **login))["detail"]
+    await world.call("POST batches", {"action": "delete", "vms": ["a"], "purge": True}, **login)
+
+    assert bool(await listed(world)) is not is_allowed
+    for kind, item_id in ((Vm, batched), (Vm, single), (Volume, volume_id)):
+        assert world.state.find(kind, item_id).deleting is is_allowed
+
+
+async def test_operator_purges_what_a_deletion_would_not_keep(world):
+    await world.call("POST vms", new_vm("never-ran"))
+    operator = token_of(world, make_user(world, "ada", {"default": Role.OPERATOR}))
+
+    seen = await world.call("DELETE vms/never-ran?purge=true", authorization=f"Bearer {operator}")
+
+    assert seen["notes"] == [FINAL]
 
 
 async def test_nothing_is_kept_or_undeleted_before_the_upgrade_is_finalized(world):

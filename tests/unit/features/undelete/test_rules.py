@@ -63,6 +63,7 @@ def test_purge_for_space_takes_no_more_than_needed(sizes, needed, purged) -> Non
         ([OLD, NEW], ["old"]),
         ([OLD, EXPIRED], ["expired"]),
         ([OLD, NEW, EXPIRED], ["expired", "old"]),
+        ([OLD, EXPIRED, deleted("young", vm=replace(VM, created_at=NOW))], ["young", "expired"]),
         ([OLD, BEGUN], []),
         ([OLD, replace(NEW, tenant="other")], []),
         ([OLD, replace(NEW, vm=None)], []),

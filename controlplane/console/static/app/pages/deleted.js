@@ -35,6 +35,7 @@ export default function Deleted() {
   const path = kind === "vm" ? "/deleted-vms" : "/deleted-volumes";
   const { data, problem, reload } = useRead(path, [change], { query: { limit: LIMIT } });
   const not = forbidden(`${kind}s:write`);
+  const notPurge = not || forbidden("vms:purge");
   const isOfTenants = tenant.value === "*";
   return [
     h(PageHead, {
@@ -65,7 +66,11 @@ export default function Deleted() {
           "div",
           { class: "buttons" },
           h(Button, { not, onClick: () => undelete(kind, item, reload) }, "Undelete…"),
-          h(Button, { not, look: "danger", onClick: () => purge(kind, item, reload) }, "Purge…"),
+          h(
+            Button,
+            { not: notPurge, look: "danger", onClick: () => purge(kind, item, reload) },
+            "Purge…",
+          ),
         ),
       ],
     }),
