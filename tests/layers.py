@@ -260,6 +260,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
         "controlplane.state.record_kinds",
         # Pure: the expressions of admission rules.
         *(f"controlplane.rules.{m}" for m in ("admission", "facts", "lint", "policy_facts")),
+        "controlplane.rules.cloud_placement",
         # Pure: the space that a standby VM's disks need.
         "controlplane.scheduler.request",
         # Pure: whether a VM waits for room, and whether a rebalancing's window is open.

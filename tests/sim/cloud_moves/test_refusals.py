@@ -13,6 +13,7 @@ from controlplane.features.imports.services.imports import plan_copy
 from controlplane.features.imports.services.sources import create_import_source
 from controlplane.features.policies.schemas import NewAdmissionRule
 from controlplane.features.policies.services.admission_rules import create_admission_rule
+from controlplane.services.resources.placement_rules import NewPlacementRule, add_placement_rule
 from shared.errors import RuleViolated, ValidationFailed
 from shared.journals.cloud_moves import Destination
 from shared.records.policies import Mode
@@ -57,6 +58,10 @@ async def test_a_move_is_planned_or_refused_without_a_change(bench: MoveBench) -
         *[("/cloud", "cloud_refused")] * 2,
     ]
     assert (bench.running(), bench.cloud.artifacts.stored) == ([bench.original], {})
+
+    rule = NewPlacementRule(name="here", expression="!has(node.labels.cloud)", message="no")
+    await add_placement_rule(context, ADMIN, rule)
+    assert ("/cloud", "rule_violated") in await refusal(bench.migrate())
 
     to = Destination(
         cloud="", name="w", flavor="f", networks=("lan",), disks_gib=(("a", 1), ("b", 1))

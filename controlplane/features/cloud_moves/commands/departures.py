@@ -158,8 +158,9 @@ def checked_vm(transaction: Transaction, tenant: str, to: Destination, vm_id: st
     if there is None:
         raise ValidationFailed(faults)
     vm = planned_vm(transaction, cloud, tenant, to.name, there, vm_id)
+    vm = replace(vm, description=to.description, labels=to.labels, flavor=to.flavor)
     check_creation(transaction, cloud, vm)
-    return replace(vm, description=to.description, labels=to.labels, flavor=to.flavor)
+    return vm
 
 
 def _check_movable(vm: Vm, to: Destination, *, allow_clear: bool) -> None:

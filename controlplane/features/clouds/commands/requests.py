@@ -13,7 +13,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.admission_rules import VmChange
+from controlplane.commands.admission_rules import Judge, VmChange
 from controlplane.commands.deleted.keeping import deletion_outcome
 from controlplane.commands.operations import (
     ADOPT,
@@ -40,6 +40,7 @@ from controlplane.features.clouds.commands.progress import (
 )
 from controlplane.features.clouds.mapping import Mapped, mapped
 from controlplane.features.clouds.tags import adoption_refusal, tag_prefix
+from controlplane.rules.cloud_placement import cloud_refusals
 from shared.derived.problems import named, problem
 from shared.derived.states import OperationEvent, VmAction, check_local, vm_phase
 from shared.errors import (
@@ -55,6 +56,7 @@ from shared.parts.spec_parts import GuestSpec, HaSpec
 from shared.providers.port import TAG, Instance
 from shared.records.cloud_init import SealedSeed
 from shared.records.clouds import UNCONFIRMED_MAX, VMS_PER_CLOUD_MAX, Cloud
+from shared.records.placement_rules import PlacementRule
 from shared.records.price_lists import PriceList
 from shared.runtime.ids import domain_uuid, looks_like_id
 from shared.text.names import LABELS_MAX
@@ -107,6 +109,11 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
     Raises StateConflict, ValidationFailed, CloudLimitExceeded.
     """
     check_writable(cloud)
+    if rules := list(transaction.all_of(PlacementRule)):
+        seen = Judge(transaction, transaction.now).seen(vm)
+        refusals = cloud_refusals(rules, seen, cloud.name)
+        if violated := tuple(FieldError("/cloud", "rule_violated", why) for why in refusals):
+            raise ValidationFailed(violated)
     others = _vms_below_limit(transaction, cloud)
     if len(cloud.unconfirmed) >= UNCONFIRMED_MAX:
         raise StateConflict(
@@ -176,10 +183,7 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
         there, faults = mapped(transaction, cloud, self.tenant, self.spec, self.flavor)
         if there is None:
             raise ValidationFailed(faults)
-        if not has_level(transaction, REVIEW_LEVEL):
-            there = replace(there, launch=replace(there.launch, requested=None))
         vm = planned_vm(transaction, cloud, self.tenant, self.name, there)
-        unpriced = check_creation(transaction, cloud, vm).unpriced
         guest = GuestSpec(hostname=self.spec.guest.hostname, ssh_keys=self.spec.guest.ssh_keys)
         vm = replace(
             vm,
@@ -189,6 +193,10 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
             seed=self.seed.id,
             spec=replace(vm.spec, guest=guest),
         )
+        unpriced = check_creation(transaction, cloud, vm).unpriced
+        if not has_level(transaction, REVIEW_LEVEL):
+            launch = replace(there.launch, requested=None)
+            vm = replace(vm, cloud=replace(instance_of(vm), launch=launch))
         transaction.put(replace(self.seed, created_at=transaction.now))
         transaction.event("vm.created", vm.id, self.by, tenant=vm.tenant, name=vm.name)
         note = f"the limit does not fully count {named('VMs', unpriced)}, for lack of prices"

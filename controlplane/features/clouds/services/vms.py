@@ -129,7 +129,7 @@ def _offer(context: Context, cloud: Cloud, tenant: str, new: NewVm) -> CloudOffe
     reasons = [*map(_reason, (*faults, *_extras(state, cloud, tenant, new)))]
     if there is not None:
         rehearsal = Transaction(state, _NoIds(), context.clock.now())
-        vm = planned_vm(rehearsal, cloud, tenant, new.name, there)
+        vm = replace(planned_vm(rehearsal, cloud, tenant, new.name, there), labels=new.labels)
         price = billing.price(vm)
         try:
             check_creation(rehearsal, cloud, vm)

@@ -303,6 +303,38 @@ async def test_vm_at_a_cloud_is_refused_like_any_other(world, expression, code, 
         await refused(world, f"POST vms{query}", at_cloud(200), code)
 
 
+@pytest.mark.parametrize(
+    ("expression", "is_allowed"),
+    [
+        ("vm.tenant != 'default' || node.labels.zone == 'dmz'", False),
+        ("vm.tenant != 'shop' || node.labels.zone == 'dmz'", True),
+        ("!has(vm.labels.data) || has(node.labels.safe)", False),
+        ("has(cell.labels.region) && cell.labels.region == 'eu'", False),
+        ("cell.labels.region == 'eu' || node.labels.cloud == 'amazon'", True),
+        ("vm.spec.nics.all(n, n.network != 'lan') || has(node.labels.lan)", False),
+        ("vm.spec.memory_mib < 65536 || node.inventory.memory_mib >= 262144", True),
+        ("!node.inventory.devices.exists(d, d.name == 'gpu')", True),
+        ("node.inventory.cpu.vendor == 'AMD'", False),
+    ],
+)
+async def test_placement_rules_take_a_cloud_for_a_node_outside_the_cell(
+    world, expression, is_allowed
+):
+    await connect_cloud(world.context)
+    store(world, replace(world.state.cluster(), cell_name="rome", cell_labels={"region": "eu"}))
+    await world.call(
+        "POST placement-rules", {"name": "r", "expression": expression, "message": "m"}
+    )
+    order = at_cloud() | {"labels": {"data": "personal"}}
+
+    if is_allowed:
+        await world.call("POST vms", order)
+        return
+    for query in ("", "?dry_run=true"):
+        assert await world.errors(f"POST vms{query}", order) == {"/cloud": "rule_violated"}
+    assert not world.state.vms
+
+
 async def test_report_follows_a_cloud_vms_disks(world):
     await connect_cloud(world.context)
     for expression in (SMALL, SHARED_IMAGES, DEBIAN):
