@@ -13,10 +13,12 @@ from typing import Generic, TypeVar, cast
 from msgspec import Struct
 
 from controlplane.commands.admission_rules import check_admission
+from controlplane.commands.object_names import Records
 from controlplane.commands.resources.quotas import check_quotas
 from controlplane.commands.transaction import Command, Transaction
 from shared.errors import IdempotencyKeyReused, Overloaded, PreconditionFailed
 from shared.records.idempotency import IdempotencyRecord
+from shared.records.network.routers import FloatingIp
 
 Result = TypeVar("Result")
 
@@ -75,7 +77,7 @@ class Conditional(Struct, Generic[Result], frozen=True, kw_only=True):
         if self.key is None:
             return Decided(self._decide_new(transaction), replayed=False)
         stored = transaction.find(IdempotencyRecord, self.key.id)
-        if stored is not None and is_retained(stored, transaction.now):
+        if stored is not None and is_retained(transaction, stored, transaction.now):
             check_same(stored, self.key)
             return Decided(cast(Result, stored.result), replayed=True)
         if stored is None:
@@ -121,12 +123,19 @@ class ForgetKeys(Struct, frozen=True, kw_only=True):
         assert len(self.ids) <= FORGET_MAX, "keys are forgotten in steps"
         for record_id in self.ids:
             stored = transaction.find(IdempotencyRecord, record_id)
-            if stored is not None and not is_retained(stored, transaction.now):
+            if stored is not None and not is_retained(transaction, stored, transaction.now):
                 transaction.delete(IdempotencyRecord, record_id)
 
 
-def is_retained(record: IdempotencyRecord, now: datetime) -> bool:
-    return now - record.created_at < RETENTION
+def is_retained(records: Records, record: IdempotencyRecord, now: datetime) -> bool:
+    """The key that has allocated a floating IP lasts as long as the address.
+
+    Other objects have a name, by which a client that has lost the answer finds them.
+    """
+    if now - record.created_at < RETENTION:
+        return True
+    address = records.find(FloatingIp, record.result)
+    return address is not None and address.created_at == record.created_at
 
 
 def check_room(transaction: Transaction) -> None:

@@ -169,8 +169,9 @@ class _Batch:
         """Return no refusal for a change that was made: a client would make it again."""
         is_unseen = isinstance(error, NotFound) and not isinstance(error, DeletedSince)
         if is_unseen and key is not None and not self._order.dry_run:
-            stored = self._context.state.idempotency.get(key.id)
-            if stored is not None and is_retained(stored.record, self._context.clock.now()):
+            state = self._context.state
+            stored = state.idempotency.get(key.id)
+            if stored is not None and is_retained(state, stored.record, self._context.clock.now()):
                 return OutcomeUnknown(str(error))
         return error
 
@@ -306,7 +307,7 @@ async def _check_key(context: Context, key: RequestKey) -> None:
     for position in range(VMS_MAX):
         its_own = _key_of(key, position)
         stored = context.state.idempotency.get(its_own.id)
-        if stored is not None and is_retained(stored.record, context.clock.now()):
+        if stored is not None and is_retained(context.state, stored.record, context.clock.now()):
             check_same(stored.record, its_own)
 
 

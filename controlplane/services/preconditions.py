@@ -89,7 +89,7 @@ async def _answer_again(context: Context, principal: Principal, key: RequestKey)
     old for this replica.
     """
     stored = context.state.idempotency.get(key.id)
-    if stored is None or not is_retained(stored.record, context.clock.now()):
+    if stored is None or not is_retained(context.state, stored.record, context.clock.now()):
         return None
     check_same(stored.record, key)
     return await _shown(context, principal, stored.record.result)

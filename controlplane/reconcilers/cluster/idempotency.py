@@ -20,7 +20,7 @@ class ForgetOldKeys:
         old = [
             record_id
             for record_id, stored in self._term.state.idempotency.items()
-            if not is_retained(stored.record, now)
+            if not is_retained(self._term.state, stored.record, now)
         ]
         for first in range(0, len(old), FORGET_MAX):
             await self._term.applier.submit(ForgetKeys(ids=tuple(old[first : first + FORGET_MAX])))

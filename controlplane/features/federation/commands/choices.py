@@ -35,7 +35,7 @@ class ChooseCell(Struct, frozen=True, kw_only=True, tag="choose_cell"):
     def decide(self, transaction: Transaction) -> str:
         require_level(transaction, TOPOLOGY_LEVEL, "global placement")
         stored = transaction.find(IdempotencyRecord, self.key.id)
-        if stored is not None and is_retained(stored, transaction.now):
+        if stored is not None and is_retained(transaction, stored, transaction.now):
             check_same(stored, self.key)
             cell_id = chosen_cell(stored)
             if stored.result != cell_id:

@@ -161,7 +161,7 @@ async def _choose(
     state, cell_id, found = context.state, "", list[Offer]()
     refusal: NovacronError | None = None
     known = None if key is None else state.idempotency.get(key.id)
-    if known is not None and is_retained(known.record, context.clock.now()):
+    if known is not None and is_retained(state, known.record, context.clock.now()):
         cell_id = chosen_cell(known.record)
     else:
         cells, found = await _offers(context, request, query)

@@ -21,6 +21,7 @@ from shared.model import DEFAULT_TENANT, BootSpec, Power, VmSpec
 from shared.records.idempotency import IdempotencyRecord
 from tests.worlds.api.world import BORN, SYSTEM, World, new_vm
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.features.routing import OVN, add_routing
 
 VMS = "/api/v1/vms"
 KEY = {"Idempotency-Key": "8e03978e-40d5-43dd"}
@@ -250,6 +251,28 @@ async def test_after_its_time_a_key_is_new_again(world: World) -> None:
         again = await client.post(VMS, json=new_vm("a"), headers=KEY)
     assert first.status_code == 202
     assert again.json()["code"] == "name_taken"
+
+
+async def test_key_that_allocated_a_floating_ip_lasts_as_long_as_the_address() -> None:
+    world = World()
+    world.join("n1", ovn=OVN)
+    add_routing(world, "a", DEFAULT_TENANT)
+
+    def forget() -> int:
+        world.clock.at += RETENTION
+        world.apply(preconditions.ForgetKeys(ids=tuple(world.state.idempotency)))
+        return len(world.state.idempotency)
+
+    async with world.client() as client:
+        path, body = "/api/v1/floating-ips", {"network": "public"}
+        first = (await client.post(path, json=body, headers=KEY)).json()["id"]
+        world.clock.at += timedelta(seconds=1)
+        other = {"Idempotency-Key": "change"}
+        assert (await client.patch(f"{path}/{first}", json={"vm": None}, headers=other)).is_success
+        assert forget() == 1
+        assert (await client.post(path, json=body, headers=KEY)).json()["id"] == first
+        assert (await client.delete(f"{path}/{first}")).is_success
+    assert forget() == 0
 
 
 async def test_old_keys_are_forgotten_in_steps(world: World) -> None:
