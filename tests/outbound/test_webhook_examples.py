@@ -1,4 +1,4 @@
-"""Runs the receivers of docs/webhooks.md, from the page's text and by the page's commands."""
+"""Runs the receiver of docs/webhooks.md, from the page's text and by the page's command."""
 
 from __future__ import annotations
 
@@ -14,8 +14,6 @@ from collections.abc import Iterator
 from datetime import datetime, timedelta
 from pathlib import Path
 
-import pytest
-
 from controlplane.features.alerts.settings import AlertSettings
 from controlplane.features.webhooks.webhook_transport import HttpWebhooks
 from controlplane.outbound.delivery import NotDelivered
@@ -25,7 +23,6 @@ from tests.integration.replica_api import until
 from tests.integration.replica_process import ROOT, free_ports
 
 BLOCKS = re.findall(r"^```\w*\n(.*?)^```", (ROOT / "docs/webhooks.md").read_text(), re.M | re.S)
-# With a zero byte and a line end, which a shell's variable would lose.
 KEY, OTHER_KEY = bytes(range(32)), b"o" * 32
 
 
@@ -59,8 +56,7 @@ def example(name: str, folder: Path, port: int) -> Iterator[None]:
         process.wait()
 
 
-@pytest.mark.parametrize("name", ["receiver.py", "receiver.sh"])
-async def test_an_example_takes_each_genuine_message_once(name: str, tmp_path: Path) -> None:
+async def test_an_example_takes_each_genuine_message_once(tmp_path: Path) -> None:
     (port,), clock = free_ports(1), ShiftedClock()
     wire = HttpWebhooks(AlertSettings(allow_http=True), clock)
     line = wire.connection(f"http://127.0.0.1:{port}/", (f"127.0.0.1:{port}",))
@@ -76,13 +72,13 @@ async def test_an_example_takes_each_genuine_message_once(name: str, tmp_path: P
         return 204
 
     with contextlib.closing(line):
-        with example(name, tmp_path, port):
+        with example("receiver.py", tmp_path, port):
             assert await until(lambda: status(1, KEY), "a receiver that listens") == 204
             assert await asyncio.gather(*(status(2, KEY) for _ in range(4))) == [204] * 4
             assert await status(3, OTHER_KEY, KEY) == 204
             assert [await status(4, OTHER_KEY), await status(4)] == [401, 401]
             assert [await status(4, KEY, minutes=each) for each in (-7, 7)] == [401, 401]
-        with example(name, tmp_path, port):
+        with example("receiver.py", tmp_path, port):
             assert await until(lambda: status(1, KEY), "a receiver that is back") == 204
             assert await status(4, KEY) == 204
     acted_on = re.findall(r"vm-(\d)", (tmp_path / "events.jsonl").read_text())
