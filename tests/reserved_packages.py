@@ -75,6 +75,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/outbound/lookups.py": "a slow lookup must not block others",
         "agent/libvirt/connection.py": "libvirt's event loop wants a thread",
         "agent/libvirt/connection_pool.py": "libvirt's calls block, and share connections",
+        "agent/libvirt/migration/no_resume.py": "runs the guest while the migration's call blocks",
         "agent/libvirt/node/networks.py": "one thread makes a network while another removes some",
         "agent/libvirt/disks/file_fetch.py": "a copy that waits for its speed limit ends at once",
         "agent/libvirt/domains/reboot_ends.py": "a domain's note and its actions change together",
@@ -114,6 +115,7 @@ RESERVED: dict[str, dict[str, str]] = {
         "controlplane/api/app.py": "the prefix of a process's request ids; no decision reads them",
     },
     "socket": {
+        "agent/libvirt/migration/no_resume.py": "waits at the gate of the migration's relay",
         "controlplane/cli/kubernetes/": "connects to the Kubernetes API; a Lease names its host",
         "novacron_watchdog/": "heartbeats are datagrams, and the daemon has no asyncio",
         "agent/copying/": "copy processes speak to each other, and to the root unit",

@@ -144,7 +144,9 @@ class MigrationParameters(Struct, frozen=True, kw_only=True):
     ``copied`` are the names of the spec's disks whose data is copied along; ``by_file``: only their
     last files, since what lies below is there. ``paused``: the guest stays paused on its new node
     until it is resumed there. ``connections``: how many may carry its memory.
-    ``auto_converge``: QEMU may throttle the guest, unless that is emulated.
+    ``auto_converge``: QEMU may throttle the guest, unless that is emulated. ``no_resume``: libvirt
+    never resumes the guest here after the switchover; that costs a short pause at the beginning,
+    and the leases of its disks.
     """
 
     definition: DomainDefinition
@@ -158,6 +160,7 @@ class MigrationParameters(Struct, frozen=True, kw_only=True):
     paused: bool
     connections: int = 1
     auto_converge: bool = False
+    no_resume: bool = False
 
 
 class Transfer(Struct, frozen=True, kw_only=True):

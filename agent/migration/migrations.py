@@ -251,6 +251,7 @@ class Migrations:
     ) -> None:
         """Begin the transfer. The fence records it first, so no restarted agent begins it again."""
         by_file = await self._copies_top_files(desired, order, target)
+        no_resume = await self._needs_no_resume(desired)
         await self._record_outgoing(desired, order)
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         parameters = MigrationParameters(
@@ -265,6 +266,7 @@ class Migrations:
             paused=arrives_paused(desired.spec),
             connections=order.connections,
             auto_converge=order.auto_converge,
+            no_resume=no_resume,
         )
 
         log.info("%s: migrating to %s", desired.name, target.node_name)
@@ -286,6 +288,16 @@ class Migrations:
             )
 
         self._start_job(job, desired, order, migrate)
+
+    async def _needs_no_resume(self, desired: Desired) -> bool:
+        """Return whether libvirt must be kept from resuming the guest here: RBD has no lock.
+
+        A guest whose other disks have leases would lose those.
+        """
+        in_ceph = [self._hypervisor.pools.is_ceph(disk.pool) for disk in desired.spec.disks]
+        if not any(in_ceph) or arrives_paused(desired.spec):
+            return False
+        return all(in_ceph) or not (await self._hypervisor.facts()).disk_leases
 
     async def _copies_top_files(
         self, desired: Desired, order: MigrationOrder, target: MigrationTarget

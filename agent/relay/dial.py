@@ -18,6 +18,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from agent.relay.files import claim, dial_file, own_key, socket_file
+from agent.relay.gate import gate_file, pass_gate
 from agent.relay.orders import DialOrder, dial_order
 from agent.relay.process import READY, answer, begin, log, set_up_log
 from shared.relay import link as relay_link
@@ -55,9 +56,10 @@ def main() -> None:
 
 
 def _relay(order: DialOrder, path: Path) -> None:
-    with listening(path, _OWN_SOCKET) as listener:
+    with listening(path, _OWN_SOCKET) as listener, listening(gate_file(path), _OWN_SOCKET) as gate:
         answer(READY)
         local = _take(listener, order)
+        pass_gate(gate)
     with local, _call(order) as link:
         _pump(order, local, link)
 

@@ -20,7 +20,7 @@ USED_TTL_S = 3600.0
 
 _KINDS = ("dial", "used", "draft", "export")
 # The files that belong to a process's own.
-_BESIDE = {".dial": (".sock",), ".export": (".place", ".fault")}
+_BESIDE = {".dial": (".sock", ".gate"), ".export": (".place", ".fault")}
 
 
 class ProcessKey(NamedTuple):

@@ -10,6 +10,7 @@ import os
 from urllib.parse import quote
 
 from agent.relay.files import NOBODY, dial_file, holder, lives, socket_file, sweep
+from agent.relay.gate import gate_file
 from agent.relay.orders import DialOrder, encode
 from agent.relay.port import RelayTarget
 from agent.relay.settings import RelaySettings, checked
@@ -64,7 +65,9 @@ class OutgoingRelays:
         directory = self._settings.directory
         mark = dial_file(directory, checked(name))
         await kill(holder(mark) or NOBODY)
-        socket_file(directory, name).unlink(missing_ok=True)
+        path = socket_file(directory, name)
+        path.unlink(missing_ok=True)
+        gate_file(path).unlink(missing_ok=True)
         mark.unlink(missing_ok=True)
 
     def _order(self, name: str, address: str, peer: str, token: str) -> DialOrder:

@@ -94,7 +94,7 @@ class SimulatedMigration:
         elif not self._replied:
             # libvirt 9.0 treats this as a failure, and resumes the guest here as well.
             self._finish("the connection to the destination broke")
-            self._domain.resume_after_failure()
+            self._resume_here()
 
     def source_libvirtd_died(self) -> None:
         """End the job with its daemon; after the switchover, the guest here stays paused."""
@@ -245,9 +245,11 @@ class SimulatedMigration:
         self._drop_arrival()
         self._finish(why)
         if self._domain.is_active():
-            self._domain.resume_after_failure(
-                resumed_by_libvirt=self._domain.power is ObservedPower.PAUSED
-            )
+            self._resume_here()
+
+    def _resume_here(self) -> None:
+        if not self._outgoing.no_resume:
+            self._domain.resume_after_failure()
 
     def _drop_arrival(self) -> None:
         if self._arrival is not None and self._arrival.incoming:

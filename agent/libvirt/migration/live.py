@@ -18,6 +18,7 @@ from agent.hypervisor.port import HypervisorFacts, MigrationEnd, MigrationParame
 from agent.libvirt.disks.capture_jobs import STUCK, is_captured, is_stuck, is_stuck_job_error
 from agent.libvirt.disks.disk_copies import ask_qemu, qemu_version
 from agent.libvirt.domains.lifecycle import check_generation, find_domain, metadata_of, state_of
+from agent.libvirt.migration.no_resume import without_resume
 from agent.libvirt.node.facts import ARCHITECTURE
 from agent.libvirt.xml.domain import parse_xml
 from agent.libvirt.xml.migration import (
@@ -261,7 +262,8 @@ def migrate(
         flags |= libvirt.VIR_MIGRATE_PAUSED
     if outgoing.auto_converge and migration_needs(xml).domain_type == KVM:
         flags |= libvirt.VIR_MIGRATE_AUTO_CONVERGE
-    domain.migrateToURI3(outgoing.uri, parameters, flags)
+    with without_resume(domain, outgoing.uri) if outgoing.no_resume else contextlib.nullcontext():
+        domain.migrateToURI3(outgoing.uri, parameters, flags)
 
 
 def abort(connection: libvirt.virConnect, name: str, generation: int) -> None:

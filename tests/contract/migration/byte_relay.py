@@ -12,6 +12,8 @@ import struct
 import threading
 from pathlib import Path
 
+from agent.relay.gate import gate_file, pass_gate
+
 _PIECE_BYTES = 65536
 # How a message of libvirt's begins: its size, the program, its version and the call.
 _HEAD = struct.Struct(">IIII")
@@ -34,6 +36,10 @@ class ByteRelay:
         self._listener = socket.socket(socket.AF_UNIX)
         self._listener.bind(str(path))
         self._listener.listen(1)
+        self._gate = socket.socket(socket.AF_UNIX)
+        gate_file(path).unlink(missing_ok=True)
+        self._gate.bind(str(gate_file(path)))
+        self._gate.listen(1)
         threading.Thread(target=self._serve, name="byte-relay", daemon=True).start()
 
     def let_replies_go(self) -> None:
@@ -48,10 +54,15 @@ class ByteRelay:
                 each.shutdown(socket.SHUT_RDWR)
 
     def _serve(self) -> None:
-        with self._listener:
+        with self._listener, self._gate:
             try:
                 source, _ = self._listener.accept()
             except OSError:
+                return
+            try:
+                pass_gate(self._gate)
+            except OSError:
+                source.close()
                 return
         with source, socket.socket(socket.AF_UNIX) as target:
             target.connect(str(self._target))

@@ -398,6 +398,39 @@ async def test_a_guest_that_libvirt_lets_run_on_both_nodes_can_be_held(
     assert not await source.pause_if_resumed(NAME, 1), "somebody has decided that it runs"
 
 
+@pytest.mark.both_debians
+async def test_no_resume_leaves_the_source_paused_when_the_answer_is_lost(
+    world: MigrationWorld,
+) -> None:
+    source = world.one.driver
+    move = await set_out_to_the_switch(world, no_resume=True)
+    world.break_relay()
+    with pytest.raises(HypervisorError):
+        await move
+    assert await source.migration_end(NAME) == MigrationEnd(generation=1, state=EndState.AWAY)
+    assert await state_of(world.two.driver) is EndState.RUNNING
+    await world.two.driver.stop(NAME, 2)
+    await source.resume(NAME, 1)
+    assert await state_of(source) is EndState.RUNNING
+
+
+async def test_no_resume_lets_the_guest_run_until_the_switchover(world: MigrationWorld) -> None:
+    source = world.one.driver
+    move, _ = await set_out_to_linger(world, no_resume=True)
+    assert await power_of(source) is ObservedPower.RUNNING
+    world.break_relay()
+    with pytest.raises(HypervisorError):
+        await move
+    assert await source.migration_end(NAME) == MigrationEnd(generation=1, state=EndState.RUNNING)
+
+    # This one fails before libvirtd has called a relay.
+    order = await outgoing(world, definition(generation=2))
+    with pytest.raises(HypervisorError):
+        await source.migrate(NAME, 1, replace(order, uri=f"none{order.uri}", no_resume=True))
+    world.break_relay()
+    assert await source.migration_end(NAME) == MigrationEnd(generation=1, state=EndState.RUNNING)
+
+
 async def test_a_source_that_never_hears_of_the_switch_stays_away(world: MigrationWorld) -> None:
     source, destination = world.one.driver, world.two.driver
     move = await set_out_to_the_switch(world)

@@ -32,8 +32,10 @@ from shared.model import (
 )
 from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import ADMIN, Bench, run
+from tests.sim.components.ceph import CEPH_POOL, add_ceph_pool
 
 LOCAL = (DiskSpec(name="root", size_gib=1),)
+IN_CEPH = (DiskSpec(name="data", size_gib=1, pool=CEPH_POOL),)
 
 
 def vm_of(bench: Bench, name: str = "web-1") -> Vm:
@@ -293,5 +295,60 @@ def test_time_in_which_nobody_led_ends_no_step(after_s: float) -> None:
         ended = await bench.ended(operation)
         assert ended.state is OperationState.SUCCEEDED, ended.error
         await bench.settled()
+
+    run(story)
+
+
+async def start_in_ceph(bench: Bench, disks: tuple[DiskSpec, ...] = IN_CEPH) -> tuple[str, str]:
+    await bench.cluster.start()
+    await bench.cluster.until_ready()
+    await add_ceph_pool(bench.cluster)
+    await bench.make(disks=disks)
+    return await ends_of(bench)
+
+
+@pytest.mark.parametrize("has_arrived", [True, False])
+def test_a_guest_in_ceph_never_runs_twice_without_agents_and_leader(has_arrived: bool) -> None:
+    async def story(bench: Bench) -> None:
+        home, away = await start_in_ceph(bench)
+        nodes, (replica,) = bench.cluster.nodes.values(), bench.cluster.replicas.values()
+        source = guest(bench, home, vm_of(bench))
+        operation = await bench.migrate()
+        await bench.until(lambda: source.migration is not None, look_s=0.01)
+        replica.crash()
+        for node in nodes:
+            node.crash_agent()
+        await bench.until(lambda: source.pause_reason is PauseReason.SWITCHOVER, look_s=0.001)
+        await bench.until(lambda: _has_arrived(bench) or not has_arrived, look_s=0.001)
+        for relay in bench.cluster.fabric.relays.values():
+            relay.end()
+        await asyncio.sleep(30)
+        assert source.power is ObservedPower.PAUSED
+        if has_arrived:
+            assert guest(bench, away, vm_of(bench)).power is ObservedPower.RUNNING
+        replica.start()
+        for node in nodes:
+            node.start_agent()
+        await bench.cluster.until_ready()
+        ended = await bench.ended(operation)
+        assert (ended.state is OperationState.SUCCEEDED) == has_arrived
+        await bench.settled()
+        assert await bench.where() == (away if has_arrived else home)
+        assert (vm_phase(vm_of(bench)), vm_of(bench).status.crashes) == (VmPhase.RUNNING, 0)
+
+    run(story)
+
+
+@pytest.mark.parametrize("disk_leases", [True, False])
+def test_a_guest_partly_in_ceph_keeps_its_leases(disk_leases: bool) -> None:
+    async def story(bench: Bench) -> None:
+        home, _ = await start_in_ceph(bench, LOCAL + IN_CEPH)
+        state = bench.cluster.nodes[home].state
+        state.facts = replace(state.facts, disk_leases=disk_leases)
+        await bench.migrate()
+        source = guest(bench, home, vm_of(bench))
+        await bench.until(lambda: source.migration is not None, look_s=0.01)
+        assert isinstance(source.migration, SimulatedMigration)
+        assert source.migration._outgoing.no_resume is not disk_leases
 
     run(story)

@@ -14,6 +14,7 @@ from shared.records.backups import BackupMode
 from shared.text.units import GIB
 from tests.lab.ceph import POOL, USER
 from tests.lab.guests.obeying_guest import checksum_of
+from tests.lab.observers.domain_events import DomainEvents
 from tests.lab.scenarios.ceph_lab import IMAGE, RBD, CephLab, ceph_lab
 from tests.lab.scenarios.cli_cluster import GUEST_OPTIONS, wait_for
 from tests.lab.scenarios.exported_vm import require_template_of_one_moment
@@ -50,8 +51,11 @@ def test_vm_from_an_image_runs_and_migrates(cluster: CephLab) -> None:
     assert (len(cluster.base_images()), len(cluster.disk_images())) == (1, 1)
     expected = change(cluster, "web", 0)
 
-    cluster.novacron("vm migrate web")
+    with DomainEvents([guest.node]) as events:
+        cluster.novacron("vm migrate web")
 
+    kinds = [event.kind for event in events.of(guest.domain)]
+    assert kinds[:3] == ["suspended", "resumed", "suspended"], "libvirt would never resume it"
     assert cluster.guest("web").node != guest.node
     assert cluster.checksum("web") == expected
 

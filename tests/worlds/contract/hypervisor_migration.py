@@ -74,18 +74,23 @@ async def set_out(
     *,
     copied: tuple[str, ...] = (),
     paused: bool = False,
+    no_resume: bool = False,
 ) -> asyncio.Task[None]:
     """Begin to move generation 1 to where it becomes generation 2."""
     arriving = replace(wanted or definition(), generation=2)
     order = await outgoing(world, arriving, copied=copied, paused=paused)
-    return asyncio.create_task(world.one.driver.migrate(NAME, 1, order))
+    return asyncio.create_task(
+        world.one.driver.migrate(NAME, 1, replace(order, no_resume=no_resume))
+    )
 
 
-async def set_out_to_linger(world: MigrationWorld) -> tuple[asyncio.Task[None], Transfer]:
+async def set_out_to_linger(
+    world: MigrationWorld, *, no_resume: bool = False
+) -> tuple[asyncio.Task[None], Transfer]:
     """Begin a transfer that is in the middle until something happens to it."""
     await run_guest(world.one.driver, definition())
     world.linger(NAME)
-    move = await set_out(world)
+    move = await set_out(world, no_resume=no_resume)
     seen: list[Transfer] = []
 
     async def is_on_its_way() -> bool:
@@ -98,12 +103,14 @@ async def set_out_to_linger(world: MigrationWorld) -> tuple[asyncio.Task[None], 
     return move, seen[-1]
 
 
-async def set_out_to_the_switch(world: MigrationWorld) -> asyncio.Task[None]:
+async def set_out_to_the_switch(
+    world: MigrationWorld, *, no_resume: bool = False
+) -> asyncio.Task[None]:
     """Hold the moment after switchover: the source does not know yet that the guest runs there."""
     await run_guest(world.one.driver, definition())
     await until_counts(world.one.driver)
     world.hold_replies()
-    move = await set_out(world)
+    move = await set_out(world, no_resume=no_resume)
     await until_state(world.two.driver, EndState.RUNNING)
     assert await state_of(world.one.driver) is EndState.MOVING
     assert await power_of(world.one.driver) is ObservedPower.PAUSED

@@ -17,6 +17,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.relay.files import dial_file, holder, lives, used_file
+from agent.relay.gate import SIGNAL, gate_file
 from agent.relay.node import NodeRelays
 from agent.relay.port import RelayTarget
 from shared.errors import StateConflict, Unavailable
@@ -331,7 +332,26 @@ async def test_relay_can_be_opened_again_after_its_process_was_killed(
     assert key is not None
     os.kill(key.pid, signal.SIGKILL)
     await until(lambda: not lives(key))
-    assert files_of(world) == [f"{NAME}.dial", f"{NAME}.sock"]
+    assert files_of(world) == [f"{NAME}.dial", f"{NAME}.gate", f"{NAME}.sock"]
 
     async with connected(await opened(world, source, destination)) as (reader, writer):
         assert await exchange(reader, writer, b"x") == b"x"
+
+
+@pytest.mark.parametrize("opens", [True, False])
+async def test_destination_is_called_only_once_the_gate_is_opened(
+    world: RelayWorld, source: NodeRelays, destination: NodeRelays, opens: bool
+) -> None:
+    uri = await opened(world, source, destination)
+    gate, answer = await asyncio.open_unix_connection(gate_file(Path(socket_of(uri))))
+    async with connected(uri) as (reader, writer):
+        assert await gate.read(1) == SIGNAL
+        assert world.libvirtd.connections == 0
+        answer.write(SIGNAL if opens else b"")
+        answer.close()
+        if opens:
+            assert await exchange(reader, writer, b"x") == b"x"
+        else:
+            assert await the_rest(reader) == b""
+    await world.until_none_is_left()
+    assert (world.libvirtd.connections, files_of(world)) == (int(opens), [])
