@@ -164,7 +164,7 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     # A generation that another tool has migrated away, until the guest is back or the VM has a
     # later generation.
     departed: int = 0
-    # The source generation of the last outgoing migration, until the guest is seen to run here.
+    # The last generation whose migration away is accounted for, until a guest is seen to run here.
     sent: int = 0
     tpm: TpmFacts = TpmFacts()
     # The last generation that was defined in order to load a snapshot's memory.
@@ -299,7 +299,8 @@ class Fence:
 
     async def record_departed(self, vm_id: str, generation: int) -> None:
         """Persist that another tool has migrated a generation away; 0 once that is resolved."""
-        await self._change(vm_id, lambda facts: replace(facts, departed=generation))
+        sent = self.facts(vm_id).sent if generation else self.facts(vm_id).departed
+        await self._change(vm_id, lambda facts: replace(facts, departed=generation, sent=sent))
 
     async def record_left(self, vm_id: str, left_for: Departed | None, uuid: str) -> None:
         """Persist that a VM may run in another cluster; None once that is withdrawn."""
@@ -327,8 +328,8 @@ class Fence:
         """Persist fields of a VM's ``TpmFacts``."""
         await self._change(vm_id, lambda facts: replace(facts, tpm=replace(facts.tpm, **changes)))
 
-    def departed_vms(self) -> list[VmFacts]:
-        return [facts for facts in self._vms.values() if facts.departed]
+    def vms(self) -> list[VmFacts]:
+        return list(self._vms.values())
 
     async def ask_for_disks(self, vm_id: str, disks: tuple[str, ...]) -> None:
         """Persist which disks a guest is asked to detach; empty when no request is pending."""

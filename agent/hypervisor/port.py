@@ -282,6 +282,13 @@ class Hypervisor(Protocol):
         """
         ...
 
+    async def logged_migrations(self, names: Collection[str]) -> frozenset[str]:
+        """Return the domains whose last guest here was ended by a migration, however long ago.
+
+        Only those count that are gone, or whose reason libvirt has lost. Raises HypervisorError.
+        """
+        ...
+
     async def define(self, definition: DomainDefinition) -> None:
         """Define a stopped domain, or redefine it with a new generation.
 

@@ -7,6 +7,7 @@ never acts on a domain whose metadata has another generation than the expected o
 
 from __future__ import annotations
 
+import asyncio
 import functools
 import random
 from collections.abc import Collection, Mapping
@@ -53,6 +54,7 @@ from agent.libvirt.migration import destination, live
 from agent.libvirt.migration.figures import FiguresCache
 from agent.libvirt.migration.incoming import IncomingDomains
 from agent.libvirt.migration.migrated_domains import MigratedDomains
+from agent.libvirt.migration.qemu_logs import logged_migrations
 from agent.libvirt.node import networks
 from agent.libvirt.node.devices import NodeDevices
 from agent.libvirt.node.facts import FactsReader
@@ -106,6 +108,7 @@ class LibvirtDriver:
         self._figures = FiguresCache()
         self._incoming = IncomingDomains()
         self._departed = MigratedDomains()
+        self._logs_lock = asyncio.Lock()  # There can be one pool of a directory.
         self._starts = SlowStarts()
         self._ends = reboot_ends.GuestEnds()
         self._link = LibvirtLink(
@@ -226,6 +229,12 @@ class LibvirtDriver:
 
     def take_migrated(self, name: str) -> bool:
         return self._departed.take(name)
+
+    async def logged_migrations(self, names: Collection[str]) -> frozenset[str]:
+        directory = self._settings.qemu_log_dir
+        read = functools.partial(logged_migrations, directory=directory, names=names)
+        async with self._logs_lock:
+            return await self._link.read(read)
 
     async def define(self, definition: DomainDefinition) -> None:
         await self.firewalls.prepare(definition)

@@ -64,6 +64,7 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     memory_mib: int | None = None
     qemu_tls_dir: Path = Path("/etc/pki/qemu")
     qemu_dir: Path = _LIBVIRT_DIR / "qemu"
+    qemu_log_dir: Path = Path("/var/log/libvirt/qemu")
     swtpm_dir: Path = _LIBVIRT_DIR / "swtpm"
     sockets_file: Path = Path("/proc/net/unix")
     machine: str = "pc-q35-7.2"

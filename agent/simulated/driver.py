@@ -170,6 +170,10 @@ class SimulatedDriver:
     def take_migrated(self, name: str) -> bool:
         return self._state.migrated_away.pop(name, False)
 
+    async def logged_migrations(self, names: Collection[str]) -> frozenset[str]:
+        self._check_libvirtd()
+        return self._state.logged_migrations(names)
+
     async def define(self, definition: DomainDefinition) -> None:
         await self.firewalls.prepare(definition)
         await self._call(

@@ -58,6 +58,7 @@ class MigrationEnd(Protocol):
     address: str
     domains: dict[str, SimulatedDomain]
     figures: dict[str, MigrationFigures]
+    migration_logs: set[str]
     uefi_variables: dict[str, bytes]
     tpms: NodeTpms
     libvirtd_runs: bool

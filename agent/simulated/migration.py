@@ -199,6 +199,7 @@ class SimulatedMigration:
             self._domain.end(ObservedPower.STOPPED)
         else:
             self._source.forget(self._domain)
+        self._source.migration_logs.add(self._domain.name)
 
     def _reachable(self, again: Callable[[], None]) -> bool:
         """Return whether the two nodes can reach each other; otherwise retry, and fail after

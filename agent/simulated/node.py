@@ -6,7 +6,7 @@ Tests cause events here: a guest stops, libvirtd dies, the node loses power.
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from typing import Protocol
 
 from msgspec import Struct
@@ -119,6 +119,8 @@ class SimulatedNodeState:
         self.needs_reboot = False
         # The guests that the connected agent has seen leave by another tool's migration.
         self.migrated_away: dict[str, bool] = {}
+        # The domains whose log ends with a migration.
+        self.migration_logs: set[str] = set()
         self.backups: dict[str, OpenBackup] = {}
         self.captures: dict[str, OpenCapture] = {}
         self.memory_jobs: dict[str, MemoryJob] = {}
@@ -308,9 +310,14 @@ class SimulatedNodeState:
             self.tpms.send(domain.uuid, to.tpms)
         self.tpms.files.pop(domain.uuid, None)
         domain.end(ObservedPower.STOPPED)
+        self.migration_logs.add(name)
         if to is not None:
             to.migrated_away.pop(name, None)
             arrival.arrive(domain, paused=False)
+
+    def logged_migrations(self, names: Iterable[str]) -> frozenset[str]:
+        explained = {name for name, domain in self.domains.items() if domain.migrated}
+        return frozenset(self.migration_logs.intersection(names) - explained)
 
     def _end_migrations(self) -> None:
         for job in list(self.memory_jobs.values()):
@@ -367,6 +374,8 @@ class SimulatedNodeState:
 
     def changed(self, name: str) -> None:
         domain = self.domains.get(name)
+        if domain is not None and domain.is_active():
+            self.migration_logs.discard(name)
         if domain is not None and domain.undefined and not domain.is_active():
             del self.domains[name]
         if name in self.backups and self.backups[name].generation != self.run_of(name):

@@ -123,14 +123,15 @@ class VmReporter:
         epoch = self._fence.term.epoch
         with queue.touched() as touched:
             domains = await self._hypervisor.domains()
+            await outside.read_logs(domains, touched)
             for domain in domains:
                 if domain.vm_id not in touched:
                     await outside.note(domain)
         listed = {domain.vm_id for domain in domains} | touched
         reports = [
             replace(self._reports.describe(facts.vm_id, facts.departed, None, 0), epoch=epoch)
-            for facts in self._fence.departed_vms()
-            if facts.vm_id not in listed
+            for facts in self._fence.vms()
+            if facts.departed and facts.vm_id not in listed
         ]
         foreign: list[DomainInfo] = []
         for domain in domains:

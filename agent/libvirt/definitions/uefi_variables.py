@@ -7,8 +7,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from collections.abc import Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Mapping
 from pathlib import Path
 
 import libvirt
@@ -18,6 +17,7 @@ from agent.hypervisor.port import UEFI_QUIET_S, UefiVariables
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.streams import download
+from agent.libvirt.storage.temporary_pools import directory_as_pool
 from shared.firmware.variable_store import is_complete
 from shared.runtime.clock import Clock
 
@@ -42,7 +42,7 @@ class LibvirtUefiVariables:
 
     async def has(self, domain_name: str) -> bool:
         def has(connection: libvirt.virConnect) -> bool:
-            with _files(connection, self._directory) as pool:
+            with directory_as_pool(connection, _TEMPORARY_POOL, self._directory) as pool:
                 volume = volumes.known_volume(pool, _file_name(domain_name))
                 return volume is not None and is_complete(_content(connection, volume))
 
@@ -51,7 +51,7 @@ class LibvirtUefiVariables:
 
     async def put(self, domain_name: str, content: bytes) -> None:
         def put(connection: libvirt.virConnect) -> None:
-            with _files(connection, self._directory) as pool:
+            with directory_as_pool(connection, _TEMPORARY_POOL, self._directory) as pool:
                 name = _file_name(domain_name)
                 volumes.put_volume(connection, pool, name, content, read_only=False)
 
@@ -63,7 +63,7 @@ def _read_changed(
     connection: libvirt.virConnect, directory: Path, seen: Mapping[str, float], now: float
 ) -> dict[str, UefiVariables]:
     found: dict[str, UefiVariables] = {}
-    with _files(connection, directory) as pool:
+    with directory_as_pool(connection, _TEMPORARY_POOL, directory) as pool:
         for name, seen_at in seen.items():
             volume = volumes.known_volume(pool, _file_name(name))
             if volume is None:
@@ -83,32 +83,6 @@ def _content(connection: libvirt.virConnect, volume: libvirt.virStorageVol) -> b
     pieces: list[bytes] = []
     download(connection, volume, 0, 0, pieces.append)
     return b"".join(pieces)
-
-
-@contextmanager
-def _files(connection: libvirt.virConnect, directory: Path) -> Iterator[libvirt.virStoragePool]:
-    """Have libvirt treat the directory as a pool for the length of the block.
-
-    It stays one where virt-manager has made it one to copy a guest.
-    """
-    known = _pool_of(connection, directory)
-    if known is not None:
-        volumes.refresh(known)
-        yield known
-        return
-    pool = connection.storagePoolCreateXML(volumes.pool_xml(_TEMPORARY_POOL, directory), 0)
-    try:
-        yield pool
-    finally:
-        pool.destroy()
-
-
-def _pool_of(connection: libvirt.virConnect, directory: Path) -> libvirt.virStoragePool | None:
-    for pool in connection.listAllStoragePools(libvirt.VIR_CONNECT_LIST_STORAGE_POOLS_DIR):
-        with suppress(libvirt.libvirtError):  # it was removed since
-            if volumes.target_of(pool) == directory:
-                return volumes.find_pool(connection, pool.name())
-    return None
 
 
 def _file_name(domain_name: str) -> str:

@@ -123,6 +123,20 @@ async def test_migrated_domain_stays_defined_under_its_new_generation(
     assert await console(source) == ""
 
 
+@pytest.mark.both_debians
+async def test_the_log_tells_whether_a_migration_ended_the_last_guest(
+    world: MigrationWorld,
+) -> None:
+    source = world.one.driver
+    await run_guest(source, definition())
+    await (await set_out(world))
+    assert await source.logged_migrations([NAME, "never-here"]) == {NAME}
+    await run_guest(source, definition(generation=3))
+    await source.stop(NAME, 3)
+    await source.undefine(NAME, 3)
+    assert not await source.logged_migrations([NAME])
+
+
 async def test_source_reports_the_figures_of_an_ended_migration(world: MigrationWorld) -> None:
     source = world.one.driver
     await run_guest(source, definition())

@@ -245,6 +245,10 @@ class ProcessHypervisor:
     def take_migrated(self, name: str) -> bool:
         return self._libvirtd._state.migrated_away.pop(name, False)
 
+    async def logged_migrations(self, names: Collection[str]) -> frozenset[str]:
+        self._process.check()
+        return self._libvirtd._state.logged_migrations(names)
+
     async def define(self, definition: DomainDefinition) -> None:
         await self._calls.act(lambda driver: driver.define(definition))
 

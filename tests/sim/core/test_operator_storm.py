@@ -18,10 +18,12 @@ from controlplane.commands.node import admission, nodes
 from controlplane.commands.node.admission import Enrol, MakeJoinToken, RevokeNode
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import confirm_off
+from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.displaced import LocateOrder, locate_vm
+from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction, vm_phase
-from shared.errors import Conflict, StateConflict
+from shared.errors import Conflict, HypervisorError, StateConflict
 from shared.model import DiskSpec, VmPhase
 from tests.sim.bench import ADMIN, run
 from tests.sim.components.node import SHARED_POOL, SimNode
@@ -84,12 +86,14 @@ def virsh_migrate(bench, vm_id, source, to, *, undefine=False):
 
 
 async def migrate_amid_faults(bench, rng, vm_id, source, to):
-    """At least one of the two nodes can tell: the destination, or the source in time."""
+    """At least one of the two nodes can tell: the destination, or the source with its log."""
     fault, undefine = rng.choice(FAULTS), rng.random() < 0.5
-    is_early = rng.random() < 0.5 and (to is not None or fault not in FORGETFUL)
+    is_early = rng.random() < 0.5
     if is_early and fault is restart_agent:
         fault(bench, source)
     virsh_migrate(bench, vm_id, source, to, undefine=undefine)
+    if to is not None:
+        source.state.migration_logs.clear()
     await asyncio.sleep(0 if is_early else rng.uniform(1, 3))
     fault(bench, source)
     await asyncio.sleep(rng.uniform(0.5, 40))
@@ -226,6 +230,51 @@ def test_a_node_that_an_undone_migration_had_prepared_reports_the_guest_too():
         heal(bench.cluster)
         await asyncio.sleep(LONG_S)
         assert (phase(bench, vm_id), runners(bench, vm_id)) == (VmPhase.UNKNOWN, [to.name])
+
+    play(story, 0)
+
+
+@pytest.mark.parametrize(
+    ("fault", "undefine"), [(nothing, True), (restart_libvirtd, False), (reboot, True)]
+)
+def test_the_log_tells_of_a_migration_that_no_agent_has_seen(fault, undefine):
+    async def story(bench, rng):
+        vm_id = await bench.start(disks=DISKS)
+        source = bench.cluster.nodes[bench.places()["web-1"]]
+        source.crash_agent()
+        virsh_migrate(bench, vm_id, source, None, undefine=undefine)
+        fault(bench, source)
+        heal(bench.cluster)
+        await asyncio.sleep(LONG_S)
+        assert (phase(bench, vm_id), runners(bench, vm_id)) == (VmPhase.UNKNOWN, [])
+
+        await locate_vm(bench.cluster.context(), ADMIN, "web-1", LocateOrder(node=source.name))
+        await asyncio.sleep(5)
+        source.crash_agent()
+        heal(bench.cluster)
+        await asyncio.sleep(LONG_S)
+        assert phase(bench, vm_id) is VmPhase.STOPPED, "the same line counts only once"
+
+    play(story, 0)
+
+
+def test_the_log_of_an_earlier_stay_holds_no_vm():
+    async def story(bench, rng):
+        vm_id, context = await bench.start(disks=DISKS), bench.cluster.context()
+        first = bench.cluster.nodes[bench.places()["web-1"]]
+        await bench.ended(await bench.migrate())
+        await bench.ended(await act_on_vm(context, ADMIN, "web-1", VmAction.STOP))
+        await bench.ended(
+            await migrate_vm(context, ADMIN, "web-1", MigrateOrder(destination=first.name))
+        )
+        refusal = HypervisorError("refused before QEMU was started")
+        with patch.object(first.libvirtd._driver, "start", side_effect=refusal) as start:
+            await act_on_vm(context, ADMIN, "web-1", VmAction.START)
+            await bench.until(lambda: start.called)
+            first.crash_agent()
+        heal(bench.cluster)
+        await asyncio.sleep(LONG_S)
+        assert phase(bench, vm_id) is VmPhase.RUNNING
 
     play(story, 0)
 

@@ -90,12 +90,14 @@ def test_a_guest_that_left_no_domain_and_no_reason_continues_where_it_is_located
     assert list(cell.guests()) == [own]
 
 
-def test_the_old_node_alone_holds_the_vm_although_no_domain_is_left(cell):
+def test_the_old_nodes_log_holds_the_vm_although_no_agent_saw_it_leave(cell):
     own, other = cell.ends()
     link, agent = cell.lab.link, f"{other}.agent"
-    link.set_restart(agent, False)
-    os.kill(link.pid_of(agent), signal.SIGKILL)
+    for program in (agent, f"{own}.agent"):
+        link.set_restart(program, False)
+        os.kill(link.pid_of(program), signal.SIGKILL)
     cell.migrate(own, other, "--undefinesource")
+    link.set_restart(f"{own}.agent", True)
     cell.until("Unknown", f"away from {own}, and no other node reports it")
     assert list(cell.guests()) == [other]
     virsh(cell.lab.node(other), "destroy", cell.id)
