@@ -137,6 +137,7 @@ LAYERS: dict[str, tuple[str, ...]] = {
     "controlplane/features/ovn": (
         "controlplane.commands.network",
         "controlplane.commands.resources.ovn_networks",
+        "controlplane.crypto.pki",
         "controlplane.outbound.lookups",
         "controlplane.state.cluster_state",
         "shared",

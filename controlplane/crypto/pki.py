@@ -75,7 +75,7 @@ def load_key(pem: bytes, source: Path) -> ec.EllipticCurvePrivateKey:
 
 def make_authority(title: str, key: ec.EllipticCurvePrivateKey, now: datetime) -> Authority:
     """Return a new CA for ``key`` with the name ``title``."""
-    name = x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, title)])
+    name = _named(title)
     certificate = (
         x509.CertificateBuilder()
         .subject_name(name)
@@ -90,6 +90,41 @@ def make_authority(title: str, key: ec.EllipticCurvePrivateKey, now: datetime) -
         .sign(key, hashes.SHA256())
     )
     return Authority(certificate, key)
+
+
+def without_names(authorities: bytes, names: Iterable[str]) -> bytes:
+    """Return a trust store that accepts what the CAs in a PEM accept, except some common names.
+
+    It is for servers that read no revocation list. A new root, whose key is thrown away, certifies
+    each CA again with name constraints (RFC 5280, 4.2.1.10). Raises ValueError.
+    """
+    originals, key = x509.load_pem_x509_certificates(authorities), new_key()
+    excluded: list[x509.GeneralName] = [x509.DirectoryName(_named(name)) for name in sorted(names)]
+    issuer = _named("NovaCron revocations")
+    root = (
+        x509.CertificateBuilder()
+        .issuer_name(issuer)
+        .not_valid_before(min(ca.not_valid_before_utc for ca in originals))
+        .not_valid_after(max(ca.not_valid_after_utc for ca in originals))
+        .add_extension(x509.BasicConstraints(ca=True, path_length=1), critical=True)
+        .subject_name(issuer)
+        .public_key(key.public_key())
+    )
+    builders = [root]
+    for ca in originals:
+        builder = x509.CertificateBuilder(
+            issuer_name=issuer,
+            subject_name=ca.subject,
+            public_key=ca.public_key(),
+            not_valid_before=ca.not_valid_before_utc,
+            not_valid_after=ca.not_valid_after_utc,
+            extensions=list(ca.extensions),
+        )
+        builders.append(builder.add_extension(x509.NameConstraints(None, excluded), critical=True))
+    signed = (
+        builder.serial_number(new_serial()).sign(key, hashes.SHA256()) for builder in builders
+    )
+    return b"".join(certificate.public_bytes(serialization.Encoding.PEM) for certificate in signed)
 
 
 def load_authority(certificate_file: Path, key_file: Path) -> Authority:
@@ -128,7 +163,7 @@ def issue(
     ).value
     certificate = (
         x509.CertificateBuilder()
-        .subject_name(x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, _common_name(identity))]))
+        .subject_name(_named(_common_name(identity)))
         .issuer_name(authority.certificate.subject)
         .public_key(key)
         .serial_number(serial or new_serial())
@@ -227,6 +262,10 @@ def _alternative_names(identity: Identity, addresses: Iterable[str]) -> list[x50
     for address in (identity.name, *loopback, *addresses):
         names.setdefault(address, _host_name(address))
     return list(names.values())
+
+
+def _named(common_name: str) -> x509.Name:
+    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
 
 
 def _host_name(address: str) -> x509.GeneralName:

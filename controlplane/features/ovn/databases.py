@@ -13,6 +13,7 @@ from typing import TypeVar
 
 import msgspec
 
+from controlplane.crypto import pki
 from controlplane.features.ovn import processes, south
 from controlplane.features.ovn.central import (
     NORTH_FILE,
@@ -93,7 +94,11 @@ class OvnDatabases:
 
     @contextlib.asynccontextmanager
     async def serve(
-        self, wiring: Wiring, tunnels: Mapping[str, str], changed: Callable[[], None]
+        self,
+        wiring: Wiring,
+        tunnels: Mapping[str, str],
+        changed: Callable[[], None],
+        revoked: frozenset[str] = frozenset(),
     ) -> AsyncIterator[Central]:
         # The caller may change its own while the service begins.
         wiring, tunnels = wiring.copy(), dict(tunnels)
@@ -102,8 +107,7 @@ class OvnDatabases:
             with _as_unavailable():
                 await self._make_folder()
                 address = await self._free_address()
-                ca = await asyncio.to_thread(Path(self._tls.ca).read_bytes)
-                await self._write(TRUSTED_FILE, ca + b"\n" + self._agents_ca)
+                await self._write(TRUSTED_FILE, await asyncio.to_thread(self._trusted, revoked))
                 schema = self._programs.schema(SOUTH_SCHEMA)
                 has_copy = await self._prepare_south_file(schema)
                 try:
@@ -126,6 +130,13 @@ class OvnDatabases:
                     await self._copy_while_reachable(leader)
                     await asyncio.sleep(COMPARE_S)
 
+    def _trusted(self, revoked: frozenset[str]) -> bytes:
+        authorities = Path(self._tls.ca).read_bytes() + b"\n" + self._agents_ca
+        try:
+            return pki.without_names(authorities, revoked) if revoked else authorities
+        except ValueError as error:
+            raise Unavailable(f"revoked nodes cannot be excluded from the CAs: {error}") from error
+
     async def _begin(
         self,
         stack: contextlib.AsyncExitStack,
@@ -139,7 +150,9 @@ class OvnDatabases:
         group = await stack.enter_async_context(
             processes.running(self._programs, self._folder, progress)
         )
-        control = await self._start_south(group, str(self._folder / TRUSTED_FILE))
+        # By default it sends a chain from its trust store, with the names of all revoked nodes.
+        chain = f"--peer-ca-cert={self._tls.ca}"
+        control = await self._start_south(group, str(self._folder / TRUSTED_FILE), chain)
         await group.start("north", "ovsdb-server", f"--remote=punix:{NORTH_SOCKET}", NORTH_FILE)
         central = RunningCentral(
             group,

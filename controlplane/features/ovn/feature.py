@@ -63,7 +63,11 @@ def _on_term(setup: TermSetup) -> None:
         return setup.elected.lasts_at(term.clock.boottime_s() - seconds)
 
     service = ServeOvn(
-        term.state, ports[Databases], ports[ReplicateOvnDatabase].reserved, led_before
+        term.state,
+        ports[Databases],
+        ports[ReplicateOvnDatabase].reserved,
+        led_before,
+        setup.replica.replicas,
     )
     status = RecordOvnStatus(term, service, setup.replica.settings.name)
     setup.tasks.create_task(service.run())

@@ -95,14 +95,19 @@ class Databases(Protocol):
         ...
 
     def serve(
-        self, wiring: Wiring, tunnels: Mapping[str, str], changed: Callable[[], None]
+        self,
+        wiring: Wiring,
+        tunnels: Mapping[str, str],
+        changed: Callable[[], None],
+        revoked: frozenset[str] = frozenset(),
     ) -> AbstractAsyncContextManager[Central]:
         """Serve the nodes while the context lasts, and while the replica's event loop runs.
 
         No node can connect before the south database agrees with ``wiring``, has the nodes of
         ``tunnels`` (names with their addresses), and each port on the first of its nodes. A copy
         that is missing, old or damaged is no error. ``changed`` is called whenever ``nodes``,
-        ``bindings`` or ``health`` change, and when the service breaks. Raises Unavailable.
+        ``bindings`` or ``health`` change, and when the service breaks. No certificate with one of
+        the ``revoked`` names can connect. Raises Unavailable.
         """
         ...
 
@@ -124,7 +129,11 @@ class NoOvn:
         return ""
 
     def serve(
-        self, wiring: Wiring, tunnels: Mapping[str, str], changed: Callable[[], None]
+        self,
+        wiring: Wiring,
+        tunnels: Mapping[str, str],
+        changed: Callable[[], None],
+        revoked: frozenset[str] = frozenset(),
     ) -> AbstractAsyncContextManager[Central]:
         raise Unavailable(NOT_INSTALLED)
 

@@ -135,9 +135,15 @@ def places_of(vm: Vm) -> tuple[str, ...]:
 
 
 def is_admitted(state: ClusterState, node: Node) -> bool:
-    """Return whether a node is neither revoked nor being removed; OVN knows no revocation."""
+    """Return whether a node is neither revoked nor being removed."""
     admission = state.admissions.get(node.name)
     return not node.lost and (admission is None or admission.record.revoked_at is None)
+
+
+def revoked_names(state: ClusterState) -> frozenset[str]:
+    """Return the names of the nodes that are revoked or removed, and have not joined again."""
+    admissions = state.admissions.items()
+    return frozenset(name for name, known in admissions if known.record.revoked_at is not None)
 
 
 def may_have_tunnels(state: ClusterState, name: str) -> bool:

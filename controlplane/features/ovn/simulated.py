@@ -98,9 +98,8 @@ class SimulatedOvn:
         self, node: Chassis, serving: list[SimulatedDatabases]
     ) -> SimulatedDatabases | None:
         """Return the replica that a node follows. It stays with one for as long as it can."""
-        reached = [
-            each for each in serving if node.follows and self.linked(node.name, each.machine)
-        ]
+        admitting = (each for each in serving if node.name not in each.revoked)
+        reached = [db for db in admitting if node.follows and self.linked(node.name, db.machine)]
         if self._followed.get(node.name) in reached:
             return self._followed[node.name]
         self._followed.pop(node.name, None)
@@ -129,6 +128,7 @@ class SimulatedDatabases:
         self.fault = ""
         self.hangs = False
         self.starts = 0
+        self.revoked = frozenset[str]()
         self.south = South()
         self._ovn = ovn
         self._runs = runs
@@ -161,12 +161,16 @@ class SimulatedDatabases:
 
     @asynccontextmanager
     async def serve(
-        self, wiring: Wiring, tunnels: Mapping[str, str], changed: Callable[[], None]
+        self,
+        wiring: Wiring,
+        tunnels: Mapping[str, str],
+        changed: Callable[[], None],
+        revoked: frozenset[str] = frozenset(),
     ) -> AsyncIterator[Central]:
         first = difference(Wiring(), wiring)
         async with self._processes() as ended:
             self.south.fill(first, next(self._ovn.numbers), tunnels, self.installed)
-            self._changed, self._down_s = changed, 0.0
+            self._changed, self._down_s, self.revoked = changed, 0.0, revoked
             self._ovn.wake()
             yield _Central(self._ovn, self, ended)
 

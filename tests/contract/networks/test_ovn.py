@@ -237,6 +237,21 @@ async def test_guests_go_on_when_another_replica_serves(ovn: World, copy: str) -
         assert await reached(ovn, RED_1, RED_2) == {RED_2}
 
 
+@pytest.mark.parametrize(
+    "ovn", [*MODELS, pytest.param("real", marks=pytest.mark.long)], indirect=True
+)
+async def test_revoked_node_cannot_register_while_the_others_follow(ovn: World) -> None:
+    async with ovn.replicas["r1"].serve(wiring(), {}, lambda: None, frozenset({"n2"})) as central:
+        await ovn.start_node("n2")
+        await ovn.start_node("n1")
+        await taken_in(central, nodes=["n1"])
+        await taken_in(central, nodes=["n1"])
+        assert "n2" not in central.nodes
+
+    async with ovn.replicas["r1"].serve(wiring(), {}, lambda: None) as central:
+        await taken_in(central)
+
+
 async def test_old_copy_yields_to_the_wiring_and_the_tunnels(ovn: World) -> None:
     async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None) as central:
         last = await central.write(Rewiring())

@@ -96,6 +96,31 @@ async def test_node_writes_its_own_rows_only_and_nobody_writes_through_the_copyi
                 await at_port(ovn, port, stranger, ovsdb.select("Chassis", "name"))
 
 
+async def test_revoked_node_can_neither_read_nor_write_until_it_has_joined_again(
+    ovn: RealWorld,
+) -> None:
+    ports, read = ovn.settings["r1"], ovsdb.select("Chassis", "name")
+    n1, n2, n20 = (ovn.certify(ProcessRole.AGENT, name) for name in ("n1", "n2", "n20"))
+    # Nodes of ``novacron init`` have a certificate of the replicas' CA.
+    first = ovn.certify(ProcessRole.REPLICA, "first")
+    # More names than fit into a TLS handshake.
+    revoked = frozenset({"n2", "first", *(f"removed-{number}" for number in range(6000))})
+    async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None, revoked):
+        for port in (ports.nodes_port, ports.copy_port):
+            for tls in (n2, first):
+                with pytest.raises((Unavailable, OSError)):
+                    await at_port(ovn, port, tls, read)
+            for tls in (n1, n20):
+                assert (await at_port(ovn, port, tls, read))["rows"]
+        own = set_in("Chassis", "n1", {"external_ids": ["map", [["a", "b"]]]})
+        assert await at_port(ovn, ports.nodes_port, n1, own) == {"count": 1}
+        async with copying(ovn, "r2", ovn.source("r1")):
+            await until(lambda: ovn.replicas["r2"].is_copy_current)
+
+    async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None):
+        assert (await at_port(ovn, ports.nodes_port, n2, read))["rows"]
+
+
 @long
 async def test_copy_fits_the_next_service_row_for_row(ovn: RealWorld) -> None:
     async def contents(replica: str) -> list[list[Row]]:

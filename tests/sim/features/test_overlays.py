@@ -5,11 +5,14 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec import Struct
 
 from agent.hypervisor.ovn_faults import OvnFault
 from controlplane.commands.cluster.recovery import DeclareGone
-from controlplane.commands.transaction import Author
+from controlplane.commands.node.admission import revoke_certificates
+from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL
+from controlplane.features.ovn.reconcilers.service import LOCK_OUT_S
 from controlplane.features.ovn.simulated import DEBIAN_13
 from controlplane.features.ovn.simulated_nodes import Packet
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
@@ -33,8 +36,18 @@ from tests.sim.disaster import Disaster
 from tests.sim.observers.events import SaidOff
 from tests.sim.overlay_bench import LEADER_FAULTS, TAKEOVER_LIMIT_S, LeaderFault, OverlayBench, run
 from tests.sim.workloads.overlays import APP
+from tests.sim.workloads.routers import Readmit
 from tests.worlds.sim.fencing import cut_off
 from tests.worlds.sim.node_loss import SHARED, confirm, lose, until_silent
+
+
+class Revoke(Struct, frozen=True):
+    """Revokes a name that no simulated node has."""
+
+    name: str
+
+    def decide(self, transaction: Transaction) -> None:
+        revoke_certificates(transaction, self.name, "removed")
 
 
 async def findings(bench: OverlayBench) -> dict[str, str]:
@@ -347,7 +360,7 @@ def test_newer_leader_serves_once_the_older_nodes_are_empty_or_proven_off() -> N
 
 
 @pytest.mark.parametrize("how", ["removed", "revoked"])
-def test_node_that_has_left_loses_its_tunnels_as_often_as_it_returns(how: str) -> None:
+def test_node_that_has_left_loses_its_tunnels_and_is_locked_out(how: str) -> None:
     async def story(bench: OverlayBench) -> None:
         await bench.begin()
         context, left, peer = bench.cluster.context(), bench.third, bench.first.ovn.chassis
@@ -358,17 +371,37 @@ def test_node_that_has_left_loses_its_tunnels_as_often_as_it_returns(how: str) -
                 await remove_node(context, ADMIN, left.name)
             else:
                 await revoke(context, ADMIN, left.name, RevokeOrder())
-            for _ in range(3):
+            for _ in range(2):
                 left.ovn.deafen()
                 await asyncio.sleep(2)
                 assert sorted(peer.flows.tunnels) == [bench.first.name, bench.second.name]
                 left.ovn.mend()
                 await bench.until(lambda: left.name in bench.leader.ovn.south.acked, 5, 0.01)
+            await asyncio.sleep(LOCK_OUT_S + 2)
+            starts = bench.leader.ovn.starts
+            for _ in range(100):
+                await asyncio.sleep(0.1)
+                assert left.name not in bench.leader.ovn.south.acked
+            assert bench.leader.ovn.starts == starts
+
+            await bench.cluster.control_plane(bench.leader.name).leader.apply(Readmit(left.name), 5)
+            await bench.until(lambda: left.name in bench.leader.ovn.south.acked, 5, 0.01)
 
     run(story)
 
 
-def test_guests_of_a_revoked_node_are_cut_off_although_it_still_connects() -> None:
+def test_replica_keeps_its_access_when_the_node_of_its_name_is_revoked() -> None:
+    async def story(bench: OverlayBench) -> None:
+        await bench.begin()
+        leader = bench.cluster.control_plane(bench.leader.name).leader
+        for name in (bench.leader.name, "gone"):
+            await leader.apply(Revoke(name), 5)
+        await bench.until(lambda: bench.leader.ovn.revoked == {"gone"}, LOCK_OUT_S + 5)
+
+    run(story)
+
+
+def test_guests_of_a_revoked_node_are_cut_off_before_it_is_locked_out() -> None:
     async def story(bench: OverlayBench) -> None:
         await bench.begin()
         await revoke(bench.cluster.context(), ADMIN, bench.first.name, RevokeOrder())

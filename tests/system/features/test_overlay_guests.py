@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import statistics
 import time
 from collections.abc import Iterator
 from contextlib import closing
@@ -11,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.cli.vm.state import node_of
+from controlplane.features.ovn.reconcilers.service import LOCK_OUT_S
 from controlplane.features.ovn.reconcilers.status import LOOSE_AFTER_S
 from tests.lab import ovn_node
 from tests.lab.cluster import Lab
@@ -26,7 +26,6 @@ from tests.lab.scenarios.ovn_cell import (
     guest,
     resident,
 )
-from tests.lab.state import ovn_program
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
@@ -34,8 +33,6 @@ pytestmark = [pytest.mark.lab, pytest.mark.long]
 MTU = 1442
 DNS = "10.0.0.53"
 LOOKS = 50
-# The leader takes tunnels away once a second.
-FORGOTTEN_S = 5.0
 
 
 @pytest.fixture(scope="module")
@@ -135,7 +132,7 @@ def test_guest_talks_again_after_a_power_failure_of_its_node(cell: OvnCell) -> N
 
 
 def test_revoked_and_removed_nodes_lose_their_nics_and_in_the_end_tunnels(cell: OvnCell) -> None:
-    """The last test of this lab. Both nodes register again for as long as their OVN runs."""
+    """The last test of this lab. OVN keeps running on both nodes."""
     first, revoked, removed = cell.lab.nodes
     cell.create(guest("outcast", "b", talking(dhcp="eth0", peers=[ADDRESSES[STAYER]]), NETWORK))
     talk, mac = cell.talk("outcast", STAYER), cell.vm("outcast").status.nics[0].mac
@@ -148,16 +145,11 @@ def test_revoked_and_removed_nodes_lose_their_nics_and_in_the_end_tunnels(cell: 
     cell.eventually(lambda: mac not in ovn_node.installed_macs(revoked), "its NIC to be let go")
     with pytest.raises(LabError, match="has not answered"):
         talk.mark(limit_s=10.0)
-    looks = []
+    time.sleep(LOCK_OUT_S)
+    cell.eventually(lambda: not ovn_node.tunnel_ends(first), "their tunnels to be removed")
     for _ in range(LOOKS):
-        looks.append(len(ovn_node.tunnel_ends(first)))
+        assert ovn_node.tunnel_ends(first) == set()
         time.sleep(POLL_S)
-    print(f"\nwhile their ovn-controllers ran, n1 had {statistics.mean(looks):.2f} of 2 tunnels")
-
-    for node in (revoked, removed):
-        cell.lab.link.stop(ovn_program(node.name, "ovn-controller"))
-    time.sleep(FORGOTTEN_S)
-    assert ovn_node.tunnel_ends(first) == set()
 
 
 def recorded_address(cell: OvnCell, name: str) -> str:

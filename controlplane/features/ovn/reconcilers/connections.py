@@ -35,10 +35,10 @@ class Connections:
 
     def why_unconnected(self, node: Node) -> tuple[str, str]:
         """Return the likely reason, and its sentence, why a node has not connected a guest."""
-        if self._service.writer is None:
-            return self.condition.value, WHY_CHANGES_WAIT.get(self.condition, NOT_CONNECTED_YET)
         if not is_admitted(self._state, node):
             return "node_revoked", "its node no longer belongs to the cluster"
+        if self._service.writer is None:
+            return self.condition.value, WHY_CHANGES_WAIT.get(self.condition, NOT_CONNECTED_YET)
         facts = None if node.inventory is None else node.inventory.ovn
         if facts is not None and facts.fault:
             return "node_fault", f"its node cannot connect guests: {facts.fault}"

@@ -10,12 +10,17 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import logging
-from collections.abc import Callable
+from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 
 from controlplane.commands.restored import is_recovering
 from controlplane.features.ovn.port import Central, Databases
-from controlplane.features.ovn.projection import nodes_cut_off_by, tunnels_of, wiring_of
+from controlplane.features.ovn.projection import (
+    nodes_cut_off_by,
+    revoked_names,
+    tunnels_of,
+    wiring_of,
+)
 from controlplane.features.ovn.reconcilers.filter_changes import FilterChanges
 from controlplane.features.ovn.reconcilers.writer import POLICY_KINDS, WiringWriter, wired_part
 from controlplane.state.cluster_state import Changes, ClusterState
@@ -24,6 +29,7 @@ from shared.model import Node, Record, Vm
 from shared.parts.ovn import OvnState
 from shared.records.admission import Admission
 from shared.records.cluster import Cluster
+from shared.records.coordination import Replica
 from shared.records.networks import Network
 from shared.records.pools import Pool
 
@@ -40,6 +46,9 @@ UNCONFIRMED_S = 2.0
 POLL_S = 1.0
 # Every node answers every write, and each check takes time for every node.
 PAUSE_S = 0.05
+# A revoked node that still follows needs this long to release its ports and routers. Then the
+# service begins again without it: ovsdb-server never forgets a CA that it has read.
+LOCK_OUT_S = 10.0
 
 Reserve = Callable[[], AbstractAsyncContextManager[None]]
 
@@ -56,6 +65,7 @@ class ServeOvn:
         databases: Databases,
         reserve: Reserve,
         led_before: Callable[[float], bool],
+        replicas: Callable[[], Iterable[Replica]],
     ) -> None:
         """``reserve`` keeps the replica from copying another one's database. ``led_before`` says
         whether the term was still confirmed so many seconds ago.
@@ -64,6 +74,7 @@ class ServeOvn:
         self._databases = databases
         self._reserve = reserve
         self._led_before = led_before
+        self._replicas = replicas
         self._woken = asyncio.Event()
         self._next_writer: WiringWriter | None = None
         self._observers: list[Callable[[], None]] = []
@@ -137,23 +148,38 @@ class ServeOvn:
             return OvnState.RECOVERING
         return OvnState.TOO_NEW if nodes_cut_off_by(self._state, self.release) else None
 
+    def _revoked(self) -> frozenset[str]:
+        """A replica's certificate has the same common name as that of the node on its machine."""
+        return revoked_names(self._state).difference(replica.name for replica in self._replicas())
+
     async def _serve(self) -> None:
-        """Serve until there is an obstacle or no network. Raises Unavailable."""
+        """Serve until there is an obstacle or no network, or other nodes are revoked.
+
+        Raises Unavailable.
+        """
         async with self._reserve():
-            wiring = wiring_of(self._state)
+            wiring, revoked = wiring_of(self._state), self._revoked()
             # It notes the records that change while the databases start.
             writer = self._next_writer = WiringWriter(self._state, wiring)
             try:
                 async with self._databases.serve(
-                    wiring, tunnels_of(self._state), self._wake
+                    wiring, tunnels_of(self._state), self._wake, revoked
                 ) as central:
-                    await self._write(writer, central)
+                    await self._write(writer, central, revoked)
             finally:
                 self._next_writer = None
 
-    async def _write(self, writer: WiringWriter, central: Central) -> None:
+    async def _write(
+        self, writer: WiringWriter, central: Central, locked_out: frozenset[str]
+    ) -> None:
+        loop = asyncio.get_running_loop()
+        agreed_s = loop.time()
         try:
             while self._is_needed() and self._obstacle() is None:
+                if (revoked := self._revoked()) == locked_out:
+                    agreed_s = loop.time()
+                elif locked_out - revoked or loop.time() - agreed_s > LOCK_OUT_S:
+                    return
                 self._woken.clear()
                 with self.filters.writing(writer):
                     await writer.write(central)

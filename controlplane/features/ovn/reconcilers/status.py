@@ -114,7 +114,7 @@ class RecordOvnStatus:
         is_connected = self._connections.is_connected(vm, node) if runs else None
         if is_connected or (is_connected is None and known is None):
             return None if known is None else connected
-        if known is None:
+        if known is None and is_admitted(self._term.state, node):
             now_s = asyncio.get_running_loop().time()
             self._loose_s[vm.id] = now_s if loose_s is None else loose_s
             if now_s - self._loose_s[vm.id] < LOOSE_AFTER_S:

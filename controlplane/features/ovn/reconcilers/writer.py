@@ -40,7 +40,7 @@ PROBE_S = 30.0
 COMPARE_S = 300.0
 # A node counts as one that follows now for so long after it has taken in a write.
 FRESH_S = 3.0
-# A revoked node returns at once, and each return makes all others change their tunnels.
+# A node returns at once until it is locked out, and each return changes the tunnels of all others.
 FORGET_S = 1.0
 # The records that concern only the policy.
 POLICY_KINDS = (SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Vault, Pool)
