@@ -37,9 +37,10 @@ class PoolFacts(Struct, frozen=True, kw_only=True, gc=False):
     reach the pool's disks. ``mounted``: the pool is not on the node's root file system.
     ``marker_id`` and ``marker_pool`` are from the marker that the node finds in the shared pool
     ``pool_id``, until its record has one. ``servers`` are the IPv4 addresses from which the node
-    has mounted the pool. ``reclaimable_gib`` is used by deleted VMs, and is freed on demand;
-    ``wanted_gib`` is the free space that a copy waits for. Local pools of a node with the same
-    ``filesystem`` share their free space; it is reported only while the node has deleted VMs.
+    has mounted the pool, or those of Ceph's monitors and OSDs. ``reclaimable_gib`` is used by
+    deleted VMs, and is freed on demand; ``wanted_gib`` is the free space that a copy waits for.
+    Local pools of a node with the same ``filesystem`` share their free space; it is reported only
+    while the node has deleted VMs.
     """
 
     name: str

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import os
 from collections.abc import Callable, Collection, Mapping
 
@@ -34,9 +35,14 @@ from shared.text.units import GIB
 # The leader waits ten seconds for the answer.
 _TRIAL_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 _SECTOR_BYTES = 512
+# Every node asks the monitors for the map of OSDs, which has 2 kB for each.
+_SERVERS_VALID_S = 300.0
 
 
 class CephPool(RbdStore):
+    _servers: tuple[str, ...] = ()
+    _servers_read_s = -math.inf
+
     async def facts(self) -> PoolFacts:
         """Raise PoolSilent for any fault, also if the pool is full."""
         try:
@@ -45,8 +51,22 @@ class CephPool(RbdStore):
         except HypervisorError as error:
             raise PoolSilent(str(error)) from error
         return PoolFacts(
-            name=self.name, capacity_gib=size_bytes / GIB, free_gib=free_bytes / GIB, shared=True
+            name=self.name,
+            capacity_gib=size_bytes / GIB,
+            free_gib=free_bytes / GIB,
+            shared=True,
+            servers=await self._read_servers(),
         )
+
+    async def _read_servers(self) -> tuple[str, ...]:
+        """Return the addresses that routers close; the last known ones if Ceph does not answer."""
+        now_s = asyncio.get_running_loop().time()
+        if now_s - self._servers_read_s >= _SERVERS_VALID_S:
+            with contextlib.suppress(HypervisorError):
+                monitors = await self._call("addresses", "mon")
+                found = {*monitors, *await self._call("addresses", "osd")}
+                self._servers, self._servers_read_s = tuple(sorted(found)), now_s
+        return self._servers
 
     async def stall(self) -> str:
         """Return why the pool's guests wait for their I/O; empty if nothing shows that they do."""

@@ -11,6 +11,7 @@ import contextlib
 import errno
 import json
 import os
+import re
 import sys
 import threading
 import time
@@ -31,6 +32,7 @@ _RENAME_LIMIT_S = 3.0
 # An image's option that makes librbd take its lock for reads too, as a key of its header object.
 _LOCK_ON_READ = "metadata_conf_rbd_clone_copy_on_read"
 _OBJECT_MAP_HEADER_BYTES = 18
+_IPV4_ENDPOINT = re.compile(rb'"addr": ?"(\d+\.\d+\.\d+\.\d+):')
 _LOCK_FEATURES = (
     rbd.RBD_FEATURE_EXCLUSIVE_LOCK | rbd.RBD_FEATURE_OBJECT_MAP | rbd.RBD_FEATURE_FAST_DIFF
 )
@@ -56,6 +58,12 @@ class Pool:
         """Return the pool's line of ``ceph df detail``; empty until a manager has reported it."""
         pools = json.loads(self._command("df", detail="detail", format="json"))["pools"]
         return next((pool["stats"] for pool in pools if pool["name"] == self._io.name), {})
+
+    def addresses(self, daemon: str) -> list[str]:
+        """Return the IPv4 addresses of every ``mon`` or ``osd``, also of those that are down."""
+        # The map of OSDs also has the addresses of blocklisted clients, but under other keys.
+        found = _IPV4_ENDPOINT.findall(self._command(f"{daemon} dump", format="json"))
+        return sorted({address.decode() for address in found} - {"0.0.0.0"})
 
     def keys(self, name: str, prefix: str) -> list[str]:
         """Return an object's keys that begin with a prefix; the OSD reads no others."""

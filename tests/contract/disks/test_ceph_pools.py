@@ -284,6 +284,21 @@ async def test_full_pool_refuses_a_start_and_allows_a_deletion(node, ceph):
         await until(is_deleted, "the deletion")
 
 
+async def test_facts_name_the_osds_but_no_blocklisted_client(node, ceph):
+    # This OSD has never booted, and has the address 0.0.0.0.
+    unborn = ceph.admin("ceph", "osd", "create").strip()
+    ceph.admin("ceph", "osd", "blocklist", "add", "192.0.2.77:0/1", "60")
+    try:
+        # The one monitor and the one OSD have the same address.
+        for daemon in ("mon", "osd"):
+            found = await node.driver._pools.ceph["default"].client.call("addresses", daemon)
+            assert tuple(found) == ceph.source.monitors
+        pools = {pool.name: pool for pool in (await node.driver.facts()).pools}
+        assert pools["default"].servers == ceph.source.monitors
+    finally:
+        ceph.admin("ceph", "osd", "rm", unborn)
+
+
 async def test_trial_names_the_wrong_setting(node, ceph):
     good = DesiredPool(id="pool-2", name="new", ceph=ceph.source, key=ceph.key)
     other_key = ceph.create_user("other", "elsewhere")

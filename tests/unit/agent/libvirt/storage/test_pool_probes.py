@@ -8,6 +8,7 @@ import os
 import threading
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import AsyncMock
 
 import pytest
 
@@ -96,6 +97,19 @@ async def test_faults_of_ceph_that_guests_share_are_a_stall(fail, cause):
 
     pool._call = call
     assert await pool.stall() == cause
+
+
+async def test_ceph_pool_keeps_its_servers_while_they_cannot_be_read(monkeypatch):
+    monkeypatch.setattr("agent.libvirt.storage.ceph_pool._SERVERS_VALID_S", 0.0)
+    pool = CephPool(None, DesiredPool(id="pool-1", name="fast", ceph=CEPH, key="key"), (), None)
+    pool.usage, pool.probe = AsyncMock(return_value=(2, 1)), AsyncMock()
+    monitor, osd = "10.0.0.1", "10.0.0.2"
+    answers = [[monitor], [monitor, osd], [monitor], pool.client._denied(), [monitor], []]
+    pool._call = AsyncMock(side_effect=answers)
+
+    found = [(await pool.facts()).servers for _ in range(3)]
+
+    assert found == [(monitor, osd), (monitor, osd), (monitor,)]
 
 
 async def test_probe_shares_the_answer_to_a_request_in_progress(monkeypatch):
