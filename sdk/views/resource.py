@@ -101,6 +101,7 @@ class NetworkView(Struct, frozen=True):
     closed: tuple[str, ...] = ()
     trunk: str | None = None
     reaches: tuple[str, ...] = ()
+    passes_all_tags: bool = False
     notes: tuple[str, ...] = ()
 
 

@@ -84,7 +84,8 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     DHCPv6 if ``dhcp6`` is set. ``guarded``: the node drops packets from the NIC with another
     sender's address (anti-spoofing), except its ``virtual_ips``. It has given up its
     ``leaving_ips``, which stay reserved until its node has confirmed that, or its guest has ended.
-    ``trunk``: only frames with these VLAN tags pass.
+    ``trunk``: only frames with these VLAN tags pass. ``drops_tags``: the node drops the NIC's
+    tagged frames, although it is not guarded.
     """
 
     network: str
@@ -101,6 +102,7 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
     ovn: OvnPort | None = None
     virtual_ips: tuple[str, ...] = ()
     leaving_ips: tuple[str, ...] = ()
+    drops_tags: bool = False
 
     @property
     def reserved_ips(self) -> tuple[str, ...]:

@@ -22,7 +22,8 @@ class Network(Record, frozen=True, kw_only=True):
 
     ``outside``: only routers attach to it, and they and floating IPs get its addresses. ``router``
     is the id of an overlay network's router. ``trunk``: the VLAN tags that its guests send and
-    receive, as the user has written them.
+    receive, as the user has written them. ``drops_tags``: its guests cannot send tagged frames,
+    although it is not guarded. Networks from before 0.8 lack that: their guests may rely on tags.
     """
 
     name: str
@@ -44,6 +45,13 @@ class Network(Record, frozen=True, kw_only=True):
     ovn: OvnNetwork | None = None
     outside: OutsideNetwork | None = None
     router: str = ""
+    drops_tags: bool = False
+
+    @property
+    def passes_all_tags(self) -> bool:
+        """Whether its guests can send into the other VLANs of their node's bridge."""
+        is_bridged = not (self.nat or self.ovn or self.outside)
+        return is_bridged and not (self.guarded or self.drops_tags or self.trunk)
 
     @property
     def key(self) -> str:

@@ -53,7 +53,7 @@ def read_bridges(connection: libvirt.virConnect, settings: LibvirtSettings) -> l
 def ensure_filters(connection: libvirt.virConnect) -> None:
     """Define the anti-spoofing filters; a node that cannot logs it once.
 
-    Only guests in guarded networks need them: their start then fails with libvirt's message.
+    The start of a guest that needs one then fails with libvirt's message.
     """
     try:
         # The other filters refer to this one.

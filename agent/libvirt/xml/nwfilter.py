@@ -1,8 +1,8 @@
 """Builds libvirt's network filters against spoofing: a guest may only send as itself. Pure.
 
-Each node has three filters: one for rules about the MAC, and one for each address family, which
-includes the first, because a NIC can name only one filter. Incoming traffic is not filtered; that
-is the task of security groups (``nic_filter.py``).
+Each node has one filter for rules about the MAC, and one for each address family, which includes
+the first, because a NIC can name only one filter. A fourth keeps unguarded NICs in their VLAN.
+Incoming traffic is not filtered; that is the task of security groups (``nic_filter.py``).
 """
 
 from __future__ import annotations
@@ -18,6 +18,7 @@ from shared.parts.attachments import Port, bare_address
 BY_MAC = "novacron-mac"
 BY_IPV4 = "novacron-ipv4"
 BY_IPV6 = "novacron-ipv6"
+UNTAGGED = "novacron-untagged"
 NIC_PREFIX = "novacron-nic-"
 # The virtual IPs of running NICs that have no filter of their own; see ``node/nic_filters.py``.
 SHARED_VIRTUAL_IPS = "novacron-virtual-ips"
@@ -30,6 +31,10 @@ _ROUTER_ADVERTISEMENT = "134"
 
 Rule = tuple[str, str, dict[str, str]]
 _LINK_LOCAL = {"srcipaddr": "fe80::", "srcipmask": "10"}
+_NO_TAGS: tuple[Rule, ...] = (
+    ("drop", "mac", {"protocolid": "vlan"}),
+    ("drop", "mac", {"protocolid": "0x88a8"}),
+)
 
 # Action, protocol and conditions, in the order of evaluation; a packet that no rule drops passes.
 FILTERS: dict[str, tuple[Rule, ...]] = {
@@ -38,8 +43,7 @@ FILTERS: dict[str, tuple[Rule, ...]] = {
         ("drop", "arp", {"match": "no", "arpsrcmacaddr": "$MAC"}),
         ("drop", "ip", {"protocol": "udp", "srcportstart": _BOOTP_SERVER}),
         # The receiver removes the tag and reads a packet that these rules have not checked.
-        ("drop", "mac", {"protocolid": "vlan"}),
-        ("drop", "mac", {"protocolid": "0x88a8"}),
+        *_NO_TAGS,
         ("drop", "ipv6", {"protocol": "icmpv6", "type": _ROUTER_ADVERTISEMENT}),
         ("drop", "ipv6", {"protocol": "udp", "srcportstart": _DHCPV6_SERVER}),
     ),
@@ -68,13 +72,14 @@ FILTERS: dict[str, tuple[Rule, ...]] = {
         ("drop", "ip", {}),
         ("drop", "arp", {}),
     ),
+    UNTAGGED: _NO_TAGS,
 }
 
 
 def filter_xml(name: str) -> str:
     """Return the XML that defines one of ``FILTERS``."""
     root = etree.Element("filter", name=name, chain="root")
-    if name != BY_MAC:
+    if name in (BY_IPV4, BY_IPV6):
         etree.SubElement(root, "filterref", filter=BY_MAC)
     # libvirt evaluates the rules of all of a NIC's filters by priority: those about MACs come
     # first.
@@ -88,8 +93,10 @@ def filter_xml(name: str) -> str:
 
 
 def add_filters(interface: etree._Element, port: Port) -> None:
-    """Add the filter of a guarded NIC to its element in the domain's XML."""
+    """Add the shared filter that a NIC needs to its element in the domain's XML."""
     if not port.guarded:
+        if port.drops_tags:
+            etree.SubElement(interface, "filterref", filter=UNTAGGED)
         return
     if port.address is None:
         etree.SubElement(interface, "filterref", filter=BY_MAC)

@@ -225,7 +225,8 @@ def _where(seen: NetworkView) -> str:
     vlan = f", VLAN {seen.vlan}" if seen.vlan is not None else ""
     if seen.uplink:
         return f"outside, uplink {seen.uplink}{vlan}"
-    return f"bridge {seen.bridge}{vlan}" if seen.bridge else "set by each node"
+    where = f"bridge {seen.bridge}{vlan}" if seen.bridge else "set by each node"
+    return f"{where}, passes all VLAN tags" if seen.passes_all_tags else where
 
 
 add_resource_commands(

@@ -186,6 +186,7 @@ def plain_port(
         gateway=network.gateway if address else None,
         dns=network.dns if address else (),
         guarded=network.guarded,
+        drops_tags=network.drops_tags,
         dhcp6=network.dhcp6,
         ovn=_ovn_port(network, vm_id, mac),
     )

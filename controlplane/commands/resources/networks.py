@@ -10,7 +10,13 @@ from msgspec.structs import replace
 from controlplane.commands.network.routing import outside_users, ranges_overlap
 from controlplane.commands.resources.library import delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, REVIEW_LEVEL, require_level
+from controlplane.commands.upgrade import (
+    HARDWARE_LEVEL,
+    IMAGES_LEVEL,
+    REVIEW_LEVEL,
+    has_level,
+    require_level,
+)
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.records.networks import Network
 from shared.records.vm_groups import GroupVersion, VmGroup
@@ -21,7 +27,7 @@ TRUNKS = "VLAN trunks"
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
     """Returns the network's id. Raises NameTaken, UpgradeUnfinished, ValidationFailed.
 
-    ``network`` is complete except for its id and its times, which the leader sets.
+    ``network`` is complete except for its id, its times and ``drops_tags``, which the leader sets.
     """
 
     network: Network
@@ -35,7 +41,9 @@ class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
             require_level(transaction, REVIEW_LEVEL, TRUNKS)
         if faults := tuple(reserved_range_faults(transaction.outside_networks(), self.network)):
             raise ValidationFailed(faults)
-        return make_named(transaction, self.network, self.by)
+        # Agents of 0.7 lack the filter, so a guest with it could not migrate to their nodes.
+        drops_tags = self.network.passes_all_tags and has_level(transaction, REVIEW_LEVEL)
+        return make_named(transaction, replace(self.network, drops_tags=drops_tags), self.by)
 
 
 def reserved_range_faults(outside: Iterable[Network], new: Network) -> Iterator[FieldError]:

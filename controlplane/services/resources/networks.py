@@ -423,6 +423,7 @@ def _view(context: Context, versioned: Versioned[Network]) -> NetworkView:
         router=None if router is None else router.name,
         trunk=network.trunk,
         reaches=tuple(sorted(reached_networks(state, network))),
+        passes_all_tags=network.passes_all_tags,
     )
 
 

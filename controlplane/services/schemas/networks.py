@@ -76,7 +76,8 @@ class NetworkView(Struct, frozen=True, kw_only=True):
     """``vms`` counts the VMs with a NIC in the network; ``nodes`` are the names of the nodes that
     have it. Only an ``overlay`` network has a ``tenant``, an ``mtu`` and a ``router``, and only
     an outside network an ``uplink`` and ``closed`` subnets. ``reaches`` names the other networks
-    in the VLANs of a ``trunk``, for callers with cluster-wide access.
+    in the VLANs of a ``trunk``, for callers with cluster-wide access. ``passes_all_tags``: guests
+    can send into the other VLANs of the bridge, as in unguarded networks from before 0.8.
 
     In the dry run of a deletion, ``notes`` name the deleted VMs that it affects.
     """
@@ -105,6 +106,7 @@ class NetworkView(Struct, frozen=True, kw_only=True):
     closed: tuple[str, ...] = ()
     trunk: str | None = None
     reaches: tuple[str, ...] = ()
+    passes_all_tags: bool = False
     notes: tuple[str, ...] = ()
 
 

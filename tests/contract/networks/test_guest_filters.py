@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from agent.libvirt.xml.nwfilter import BY_IPV4, BY_IPV6, BY_MAC
+from agent.libvirt.xml.nwfilter import BY_IPV4, BY_IPV6, BY_MAC, UNTAGGED
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import BRIDGE, LibvirtProcess, libvirt_process
 from tests.contract.networks import frames
@@ -69,9 +69,10 @@ def node(debian_root: Path | None) -> Iterator[LibvirtProcess]:
         ),
         (BY_IPV4, ADDRESS, ASKED | {"arp", "ipv4"}),
         (BY_IPV6, ADDRESS_6, {"neighbour solicitation", "ipv6"}),
+        (UNTAGGED, ADDRESS, FRAMES.keys() - {"arp under a tag", "arp under a service tag"}),
     ],
 )
-async def test_a_guarded_guest_speaks_only_for_itself(
+async def test_filter_passes_only_what_its_guest_may_send(
     node: LibvirtProcess, name: str, address: str, passes: set[str]
 ) -> None:
     async with libvirt_driver(libvirt_settings(node)):

@@ -144,6 +144,17 @@ async def test_filter_is_bound_with_its_nic_and_raises_no_alarm_before(
 
 
 @pytest.mark.long
+async def test_plugged_unguarded_nic_gets_the_filter_of_tags(pair: Pair) -> None:
+    async with libvirt_driver(libvirt_settings(pair[0])) as driver:
+        await start(driver, definition())
+
+        await plug(driver, with_nic(definition(), MAC, drops_tags=True))
+
+        assert "-p 802_1Q -j DROP" in run(*pair[0].inside, "ebtables", "-t", "nat", "-L")
+        await remove_all(driver)
+
+
+@pytest.mark.long
 async def test_nic_is_plugged_into_nat_vlan_and_overlay_networks(pair: Pair) -> None:
     process, switch = pair[1], OpenVswitchProcesses(pair[1])
     async with libvirt_driver(switch.settings()) as driver:

@@ -39,7 +39,6 @@ from shared.parts.pools import CephSource, PoolLimits
 from shared.parts.quota_limits import Quota
 from shared.parts.restores import ClockDoubt, Restored
 from shared.parts.schedules import Weekday
-from shared.parts.spec_parts import IoLimits
 from shared.parts.taints import Taint, TaintEffect
 from shared.records import (
     admission,
@@ -434,6 +433,7 @@ LIBRARY: tuple[Struct, ...] = (
         first="10.0.4.3",
         last="10.0.4.254",
         guarded=False,
+        drops_tags=True,
         dhcp6=True,
         kept=("10.0.4.17",),
         tenant="acme",
@@ -468,7 +468,7 @@ LIBRARY: tuple[Struct, ...] = (
         deleting=True,
         restore="op-1",
         salvage=SALVAGE,
-        limits=IoLimits(iops=500, mib_per_s=50),
+        limits=spec_parts.IoLimits(iops=500, mib_per_s=50),
         outdated="disk 'data' is in /dev/vg0/data",
         unconfirmed_top=UnconfirmedTop(file="a.qcow2", epoch=2),
         key="disk-key-1",

@@ -58,6 +58,7 @@ PORT = attachments.Port(
     gateway="10.0.4.1",
     dns=("10.0.4.2",),
     guarded=True,
+    drops_tags=True,
     dhcp6=True,
     ovn=ovn.OvnPort(network="network-1", port="6f1c2a3e-0b7d-5c49-9e21-3d8a4b5c6d7e", mtu=1442),
 )

@@ -4884,8 +4884,9 @@ export interface NetworkPatchInput {
  * `vms` counts the VMs with a NIC in the network; `nodes` are the names of the nodes that have
  * it. Only an `overlay` network has a `tenant`, an `mtu` and a `router`, and only an outside
  * network an `uplink` and `closed` subnets. `reaches` names the other networks in the VLANs of a
- * `trunk`, for callers with cluster-wide access. In the dry run of a deletion, `notes` name the
- * deleted VMs that it affects.
+ * `trunk`, for callers with cluster-wide access. `passes_all_tags`: guests can send into the
+ * other VLANs of the bridge, as in unguarded networks from before 0.8. In the dry run of a
+ * deletion, `notes` name the deleted VMs that it affects.
  */
 export interface NetworkView {
   id: string;
@@ -4912,6 +4913,7 @@ export interface NetworkView {
   closed: string[];
   trunk: string | null;
   reaches: string[];
+  passes_all_tags: boolean;
   notes: string[];
 }
 
@@ -6576,10 +6578,10 @@ export interface PoolContents {
  * disks below the pool, if known. `unavailable`: the node cannot reach the pool's disks.
  * `mounted`: the pool is not on the node's root file system. `marker_id` and `marker_pool` are
  * from the marker that the node finds in the shared pool `pool_id`, until its record has one.
- * `servers` are the IPv4 addresses from which the node has mounted the pool. `reclaimable_gib`
- * is used by deleted VMs, and is freed on demand; `wanted_gib` is the free space that a copy
- * waits for. Local pools of a node with the same `filesystem` share their free space; it is
- * reported only while the node has deleted VMs.
+ * `servers` are the IPv4 addresses from which the node has mounted the pool, or those of Ceph's
+ * monitors and OSDs. `reclaimable_gib` is used by deleted VMs, and is freed on demand;
+ * `wanted_gib` is the free space that a copy waits for. Local pools of a node with the same
+ * `filesystem` share their free space; it is reported only while the node has deleted VMs.
  */
 export interface PoolFacts {
   name: string;

@@ -11,6 +11,7 @@ from agent.libvirt.xml.nwfilter import (
     BY_IPV6,
     BY_MAC,
     FILTERS,
+    UNTAGGED,
     add_filters,
     allowed_virtual_ips,
     filter_xml,
@@ -39,10 +40,13 @@ def test_a_guarded_nic_names_the_filter_of_its_address(
     assert {each.get("name"): each.get("value") for each in reference} == parameters
 
 
-def test_an_unguarded_nic_has_none() -> None:
+@pytest.mark.parametrize(("drops_tags", "names"), [(False, []), (True, [UNTAGGED])])
+def test_an_unguarded_nic_has_at_most_the_filter_of_tags(
+    drops_tags: bool, names: list[str]
+) -> None:
     interface = etree.Element("interface")
-    add_filters(interface, Port(network="lan", mac=PORT.mac))
-    assert len(interface) == 0
+    add_filters(interface, Port(network="lan", mac=PORT.mac, drops_tags=drops_tags))
+    assert [reference.get("filter") for reference in interface] == names
 
 
 def test_rules_about_macs_come_before_all_others() -> None:

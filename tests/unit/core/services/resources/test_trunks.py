@@ -114,6 +114,31 @@ async def test_no_vm_gets_a_trunk_without_asking_for_it(world: OvnApiWorld) -> N
     assert setup_nics(world.state, ADMIN) == ()
 
 
+@pytest.mark.parametrize(
+    ("fields", "is_finalized", "drops", "passes_all"),
+    [
+        ({"guarded": False}, True, True, False),
+        ({"guarded": False, "vlan": 20}, True, True, False),
+        ({"guarded": False}, False, False, True),
+        ({"guarded": False, "trunk": "20"}, True, False, False),
+        ({"guarded": False, "bridge": None, "nat": True}, True, False, False),
+        ({}, True, False, False),
+    ],
+)
+async def test_unguarded_network_drops_tags_unless_it_is_a_trunk_or_older(
+    world: OvnApiWorld, fields: dict[str, object], is_finalized: bool, drops: bool, passes_all: bool
+) -> None:
+    cluster = world.state.cluster()
+    if not is_finalized:
+        world.state.put(replace(cluster, schema_level=TOPOLOGY_LEVEL), world.state.revision)
+    await world.bridged("open", **fields)
+    world.state.put(cluster, world.state.revision)
+
+    (port,) = (await world.create("router", "open", by=ADMIN)).ports
+    view = await world.call("GET networks/open", by=ADMIN)
+    assert (port.drops_tags, view["passes_all_tags"]) == (drops, passes_all)
+
+
 async def test_trunk_waits_for_the_finalized_upgrade(world: OvnApiWorld) -> None:
     cluster, network = world.state.cluster(), world.state.named(Network, "fw")
     world.state.put(replace(cluster, schema_level=TOPOLOGY_LEVEL), world.state.revision)

@@ -167,14 +167,16 @@ function setDns({ id, name, dns }) {
 }
 
 /** @param {NetworkView} network */
-export function reach({ overlay, mtu, nat, bridge, vlan, trunk, reaches, uplink, router }) {
+export function reach(network) {
+  const { overlay, mtu, nat, bridge, vlan, trunk, reaches, uplink, router } = network;
   if (overlay) return `overlay, ${router ? `router ${router}, ` : ""}MTU ${mtu}`;
   if (nat) return "NAT on each node";
   const reached = reaches?.length ? ` (reaches ${reaches.join(", ")})` : "";
   if (trunk) return `bridge ${bridge}, trunk ${trunk}${reached}`;
   const onBridge = bridge ? `bridge ${bridge}` : "bridge configured on each node";
   const where = uplink ? `outside, uplink ${uplink}` : onBridge;
-  return vlan ? `${where}, VLAN ${vlan}` : where;
+  const tags = network.passes_all_tags ? ", passes all VLAN tags" : "";
+  return vlan ? `${where}, VLAN ${vlan}${tags}` : `${where}${tags}`;
 }
 
 /** @param {Values} values */
