@@ -125,14 +125,13 @@ class SpecParts(Struct, frozen=True, kw_only=True, gc=False):
 
 def merged(current: S, patch: Struct) -> S:
     """Return ``current`` with a patch merged into it; each field of the patch exists in it."""
-    defaults = {field.name: field for field in fields(current)}
     changes: dict[str, Any] = {}
     for name in patch.__struct_fields__:
         wanted, there = getattr(patch, name), getattr(current, name)
         if wanted is UNSET:
             continue
         if wanted is None:
-            field = defaults[name]
+            (field,) = (each for each in fields(current) if each.name == name)
             made = field.default_factory is not NODEFAULT
             changes[name] = field.default_factory() if made else field.default
         elif isinstance(wanted, dict):
