@@ -10,13 +10,15 @@ from tests.suite.selection import module_of
 
 # Assumed for a target without a recorded time.
 UNKNOWN_S = 30.0
-# A job has targets of one folder up to this time. Starting pytest costs a few seconds, so jobs are
-# long; near the end they are short, so that the workers finish together.
+# A job has targets of one folder up to this time. Starting pytest and importing the product cost
+# three seconds, so jobs are long; near the end they are short, so that the workers finish together.
 JOB_MAX_S, JOB_MIN_S = 120.0, 15.0
 # A job starts only if this multiple of its expected time fits into the time that is left.
 MARGIN = 1.25
 # The speed of the machine is estimated as if this much work had already run at the recorded speed.
 PRIOR_S = 60.0
+# Counts as one folder: most of those below it take less time than a job's start.
+UNIT_TESTS = PurePosixPath("tests/unit")
 
 
 class Schedule:
@@ -69,4 +71,6 @@ def needs_lab(target: str) -> bool:
 
 
 def _folder(target: str) -> PurePosixPath:
+    if target.startswith(f"{UNIT_TESTS}/"):
+        return UNIT_TESTS
     return PurePosixPath(module_of(target)).parent

@@ -11,7 +11,7 @@ import pytest
 
 from tests.source_tree import ROOT, text
 from tests.suite import changes, selection
-from tests.suite.schedule import JOB_MAX_S, Schedule
+from tests.suite.schedule import JOB_MAX_S, JOB_MIN_S, Schedule
 from tests.suite.times import read_times
 
 MODULES = selection.all_modules(ROOT)
@@ -66,6 +66,16 @@ def test_jobs_have_one_folder_and_keep_the_order_of_stages():
     stages = [["b/1", "a/1", "b/2"], ["b/3"]]
     schedule = Schedule(stages, dict.fromkeys([*stages[0], *stages[1]], 1.0))
     assert jobs_of(schedule) == [["b/1", "b/2"], ["a/1"], ["b/3"]]
+
+
+def test_unit_tests_of_all_folders_share_jobs_that_get_shorter_towards_the_end():
+    units = [f"tests/unit/{folder}/test_a.py" for folder in range(200)]
+    jobs = jobs_of(Schedule([units], dict.fromkeys(units, 5.0)))
+    seconds = [5.0 * len(job) for job in jobs]
+    assert [target for job in jobs for target in job] == units
+    assert seconds == sorted(seconds, reverse=True)
+    assert seconds[0] == JOB_MAX_S
+    assert max(seconds[-3:]) <= JOB_MIN_S
 
 
 def test_long_module_starts_first_in_its_stage():
