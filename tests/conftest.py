@@ -22,9 +22,11 @@ from __future__ import annotations
 import functools
 import gc
 import hashlib
+import importlib.util
 import inspect
 import logging
 import os
+import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
@@ -33,11 +35,17 @@ import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
 
-from tests.sim.virtual_loop import run_virtual
+from tests.sim.virtual_loop import COLLECT_AFTER, run_virtual
 
 pytest.register_assert_rewrite("tests.worlds", "tests.lab.sites.shop")
 
 VIRTUAL_CLOCK = "virtual_clock"
+
+# With Python's own thresholds, a tenth of the unit tests' time goes to collections.
+gc.set_threshold(*COLLECT_AFTER)
+# httpx tries this import twice in each request, and Python would search all paths each time.
+if importlib.util.find_spec("sniffio") is None:
+    sys.modules["sniffio"] = None  # type: ignore[assignment]
 
 
 settings.register_profile(

@@ -8,6 +8,7 @@ import re
 from collections.abc import Iterator, Mapping, Set
 from functools import cache
 from pathlib import Path
+from typing import NamedTuple
 
 ROOT = Path(__file__).parent.parent
 PACKAGES = ("agent", "controlplane", "novacron_watchdog", "sdk", "shared", "standalone", "vault")
@@ -27,6 +28,7 @@ ROLES = {
     "sagas": "sagas",
     "feature": "feature",
 }
+Function = ast.FunctionDef | ast.AsyncFunctionDef
 _WORD = re.compile(r"[A-Z]+(?![a-z])|[A-Z]?[a-z]+")
 
 
@@ -60,6 +62,41 @@ def nodes(file: str) -> tuple[ast.AST, ...]:
     return tuple(ast.walk(tree(file)))
 
 
+class Outline(NamedTuple):
+    """What the rules ask of every file; ``functions`` has the name and the lines of each."""
+
+    docstring: str | None
+    functions: tuple[tuple[str, int], ...]
+    imports: tuple[ast.Import | ast.ImportFrom, ...]
+
+
+@cache
+def outline(file: str) -> Outline:
+    # No other rule reads the trees of tests, which would take most of the memory.
+    parsed = ast.parse(text(file)) if file.startswith("tests/") else tree(file)
+    found = _statements(parsed)
+    return Outline(
+        ast.get_docstring(parsed),
+        tuple(
+            (each.name, (each.end_lineno or each.lineno) - each.lineno + 1)
+            for each in found
+            if isinstance(each, Function)
+        ),
+        tuple(each for each in found if isinstance(each, ast.Import | ast.ImportFrom)),
+    )
+
+
+def _statements(module: ast.Module) -> list[ast.AST]:
+    """Return the statements at any depth, without visiting the far more numerous expressions."""
+    found: list[ast.AST] = [module]
+    for node in found:
+        if hasattr(node, "body") or isinstance(node, ast.Match):
+            for block in ("body", "handlers", "orelse", "finalbody", "cases"):
+                found.extend(getattr(node, block, ()))
+    return found
+
+
+@cache
 def module_name(file: str) -> str:
     parts = Path(file).with_suffix("").parts
     return ".".join(parts[:-1] if parts[-1] == "__init__" else parts)
@@ -118,10 +155,8 @@ def circles(graph: Mapping[str, Set[str]]) -> list[list[str]]:
         left = kept
 
 
-def functions(file: str) -> Iterator[ast.FunctionDef | ast.AsyncFunctionDef]:
-    for found in nodes(file):
-        if isinstance(found, ast.FunctionDef | ast.AsyncFunctionDef):
-            yield found
+def functions(file: str) -> list[Function]:
+    return [found for found in _statements(tree(file)) if isinstance(found, Function)]
 
 
 def words(identifier: str) -> set[str]:
@@ -140,10 +175,10 @@ def dotted(expression: ast.expr) -> str:
 
 
 def _imports(file: str) -> Iterator[str]:
-    for found in nodes(file):
+    for found in outline(file).imports:
         if isinstance(found, ast.Import):
             yield from (alias.name for alias in found.names)
-        elif isinstance(found, ast.ImportFrom):
+        else:
             # The SDK is installed under two names.
             assert not found.level or file.startswith("sdk/"), f"{file} imports relatively"
             package = Path(file).parts[: -found.level] if found.level else ()

@@ -20,8 +20,8 @@ from tests.source_tree import (
     imports,
     module_name,
     nodes,
+    outline,
     text,
-    tree,
     words,
 )
 from tests.suite.times import RECORDING_VARIABLE, untimed_targets
@@ -46,11 +46,11 @@ UNFINISHED = re.compile(
     r"\b(?:" + "|".join(("TO" + "DO", "FIX" + "ME", "X" * 3, "HA" + "CK")) + r")\b"
 )
 # Traces of the machine that the code was written on; a path in a backup has a partition's number.
-PLACES = re.compile(r"(?<![\w.])/(?:wo" + r"rk|tmp/w)(?:/|\b)|(?<!/\d)/home/\w+/|/root/\.")
-REGISTRIES = re.compile(
-    r"\b(?:artifactory|nexus|jfrog|devpi|pypi\.org|pythonhosted|docker\.io|"
-    r"ghcr\.io|quay\.io)\b",
-    re.IGNORECASE,
+# A pattern that begins with a fixed character is searched for many times faster.
+PLACES = re.compile(r"/(?:(?<![\w.]/)(?:work|tmp/w)(?:/|\b)|(?<!/\d/)home/\w+/|root/\.)")
+REGISTRIES = (
+    *("artifactory", "nexus", "jfrog", "devpi", "pypi.org", "pythonhosted"),
+    *("docker.io", "ghcr.io", "quay.io"),
 )
 
 QUESTION = re.compile(r"(?:What|Which|Who|Whom|Whose|Whether|How|Where|When|Why)\b")
@@ -136,7 +136,7 @@ def for_every(found: Sequence[str]) -> Callable[[Callable[[str], None]], Callabl
 
 @for_every(ALL)
 def test_a_module_says_what_it_is(file: str) -> None:
-    opening = ast.get_docstring(tree(file))
+    opening = outline(file).docstring
     assert opening, "a module opens with what it does"
     assert QUESTION.match(opening) is None, "its first sentence says so, subject or verb first"
 
@@ -151,12 +151,7 @@ def test_a_module_is_not_too_long(file: str) -> None:
 
 @for_every(ALL)
 def test_functions_are_short(file: str) -> None:
-    long = {
-        function.name: function.end_lineno - function.lineno + 1
-        for function in functions(file)
-        if function.end_lineno is not None
-        and function.end_lineno - function.lineno >= FUNCTION_LINES_MAX
-    }
+    long = {name: lines for name, lines in outline(file).functions if lines > FUNCTION_LINES_MAX}
 
     # A method of the SDK has two lines for each field of its request.
     assert long == {} or file.startswith(GENERATED_SDK)
@@ -251,7 +246,9 @@ def test_no_trace_of_a_machine_or_a_registry(file: str) -> None:
 
     assert PLACES.findall(content) == []
     if file != "tests/test_tidy.py":
-        assert REGISTRIES.findall(content) == []
+        lowercase = content.lower()
+        named = [re.escape(name) for name in REGISTRIES if name in lowercase]
+        assert [name for name in named if re.search(rf"\b{name}\b", lowercase)] == []
 
 
 def test_no_folder_has_too_many_modules() -> None:

@@ -42,6 +42,7 @@ from tests.integration.stranger import Stranger
 from tests.integration.world import World
 from tests.worlds.api.world import HIGHEST_LIMITS
 
+pytest_plugins = ["schemathesis.pytest.plugin"]
 pytestmark = pytest.mark.etcd
 
 CHECKS = [

@@ -34,7 +34,7 @@ from controlplane.features.sign_on.providers import Providers
 from controlplane.images.contents import ImageContents
 from controlplane.images.settings import ImageSettings
 from controlplane.images.sources import ImageSources
-from controlplane.registry import ROUTES, default_ports
+from controlplane.registry import default_ports
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.services.console_tickets import ConsoleTickets
 from controlplane.services.context import Consoles, Context, Leadership
@@ -76,6 +76,7 @@ from tests.sign_on.own_provider import OwnProvider
 from tests.sim.components.image_disk import ImageDisk
 from tests.sim.components.web import Web
 from tests.worlds.api.pools import PoolNodes
+from tests.worlds.api.routes import RoutesOnDemand
 from tests.worlds.core.lone_replica import NO_TICKETS, own_reads
 
 Result = TypeVar("Result")
@@ -239,7 +240,7 @@ class World:
         ports[Providers] = Providers(self.provider, self.clock, ring)
 
     def app(self) -> Starlette:
-        return build_app(self.context, self.metrics, ROUTES)
+        return build_app(self.context, self.metrics, RoutesOnDemand())
 
     def client(self, *, token: str | None = "") -> httpx.AsyncClient:
         """Return a client that authenticates as the admin, with a token, or not at all (None)."""

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import product
 
 import pytest
@@ -57,25 +58,15 @@ DOMAINS = [
 ]
 
 
-def every_case() -> list[Case]:
-    return [
-        (
-            wanted(intent, permitted=permitted, boot_id=boot_id, request=asked),
-            found,
-            facts(used, answered),
-            shutdown,
-        )
-        for intent, permitted, boot_id, asked, found, used, answered, shutdown in product(
-            Intent,
-            (False, True),
-            (BOOT, "boot-0"),
-            REQUESTS,
-            DOMAINS,
-            (4, 5, 6),
-            (0, 1),
-            ShutdownState,
+def every_case() -> Iterator[Case]:
+    wishes = [
+        wanted(intent, permitted=permitted, boot_id=boot_id, request=asked)
+        for intent, permitted, boot_id, asked in product(
+            Intent, (False, True), (BOOT, "boot-0"), REQUESTS
         )
     ]
+    known = [facts(used, answered) for used, answered in product((4, 5, 6), (0, 1))]
+    return product(wishes, DOMAINS, known, ShutdownState)
 
 
 def test_next_action_is_safe_in_every_combination() -> None:
