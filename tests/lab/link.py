@@ -158,6 +158,7 @@ def wait_until(
     *,
     limit_s: float = START_LIMIT_S,
     alive: Callable[[], bool] = lambda: True,
+    poll_s: float = POLL_S,
 ) -> None:
     """Wait for a condition; raises LabError when it takes too long or can no longer come."""
     deadline = time.monotonic() + limit_s
@@ -166,7 +167,7 @@ def wait_until(
             raise LabError(f"waiting for {what}, but its process ended")
         if time.monotonic() > deadline:
             raise LabError(f"waited {limit_s:.0f} s for {what}")
-        time.sleep(POLL_S)
+        time.sleep(poll_s)
 
 
 def _log_end(name: str) -> str:

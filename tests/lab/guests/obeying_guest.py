@@ -34,6 +34,8 @@ USED_MIB = 24
 AGENT_LIMIT_S = 120.0
 COMMAND_LIMIT_S = 120.0
 POLL_S = 0.1
+# Each look starts virsh, which takes 30 ms of the CPU that the emulated guest needs.
+SLOW_POLL_S = 0.5
 # A merge pauses the guest for its pivot, and libvirt then refuses commands for the guest's agent.
 NOT_RUNNING = "domain is not running"
 PAUSE_LIMIT_S = 20.0
@@ -64,16 +66,18 @@ class ObeyingGuest:
             lambda: attempt(*words, self.domain, ping).returncode == 0,
             f"the agent in {self.domain}",
             limit_s=limit_s,
+            poll_s=SLOW_POLL_S,
         )
 
     def run(self, command: str, limit_s: float = COMMAND_LIMIT_S) -> str:
         """Run a shell command and return what it printed. Raises LabError."""
         pid = self.start(command)
-        deadline = time.monotonic() + limit_s
+        deadline, pause_s = time.monotonic() + limit_s, POLL_S
         while not (ended := self._ask("guest-exec-status", pid=pid))["exited"]:
             if time.monotonic() > deadline:
                 raise LabError(f"`{command}` does not end in the guest")
-            time.sleep(POLL_S)
+            time.sleep(pause_s)
+            pause_s = min(SLOW_POLL_S, 1.5 * pause_s)
         said = base64.b64decode(ended.get("out-data", "")).decode()
         if ended.get("exitcode") != 0:
             error = base64.b64decode(ended.get("err-data", "")).decode()

@@ -32,6 +32,8 @@ CHECK_LIMIT_S = 10.0
 # within minutes. Known ones are looked at anew after this long, in which it cannot.
 THREADS_KNOWN_S = 1.0
 KERNEL_THREADS_PARENT = 2
+# Many times the longest command line of a QEMU.
+READ_BYTES = 65536
 
 
 class Guest(NamedTuple):
@@ -212,11 +214,11 @@ def _ended() -> bool:
 
 def _guests(kernel_threads: set[int]) -> Iterator[Guest]:
     """Yield every QEMU process with a guest; a zombie has no command line and is none."""
-    for pid in [int(entry.name) for entry in Path("/proc").iterdir() if entry.name.isdigit()]:
+    for pid in [int(name) for name in os.listdir("/proc") if name.isdigit()]:  # noqa: PTH208
         if pid in kernel_threads:
             continue
         try:
-            words = Path(f"/proc/{pid}/cmdline").read_bytes().split(b"\0")
+            words = _of_process(pid, "cmdline").split(b"\0")
             if b"qemu" not in words[0]:
                 _note_kernel_thread(pid, words, kernel_threads)
                 continue
@@ -249,7 +251,16 @@ def _guest(pid: int, words: list[str]) -> Guest | None:
 
 
 def _stat(pid: int) -> list[str]:
-    return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()
+    return _of_process(pid, "stat").rpartition(b")")[2].decode().split()
+
+
+def _of_process(pid: int, name: str) -> bytes:
+    """Read a file with three system calls; Python's own files take nine, for each process."""
+    descriptor = os.open(f"/proc/{pid}/{name}", os.O_RDONLY)
+    try:
+        return os.read(descriptor, READ_BYTES)
+    finally:
+        os.close(descriptor)
 
 
 def _read(record: Path) -> Iterator[Look]:
