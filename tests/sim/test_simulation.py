@@ -18,25 +18,23 @@ from tests.sim.simulation import simulate
 from tests.sim.workloads.upgrade import EVERY
 
 ROOT = Path(__file__).parents[2]
-# In parts, so that a failure comes early and a shard takes some of them.
-PARTS = 10
-SEEDS_PER_PART = 10
-# Beside the lab's tests a seed takes some seconds: the other parts belong to the long suite.
-SHORT_PARTS = 3
+SEEDS = 100
+# Beside the lab's tests a seed takes twenty seconds: the others belong to the long suite.
+SHORT_SEEDS = 30
 # A planted bug is searched for in so many seeds, from one that is known to be near.
 SEARCH_MAX = 60
 BUSY_SEEDS = range(100, 107)
 
 
 @pytest.mark.parametrize(
-    "part",
+    "seed",
     [
-        pytest.param(part, marks=() if part < SHORT_PARTS else pytest.mark.long)
-        for part in range(PARTS)
+        pytest.param(seed, marks=() if seed < SHORT_SEEDS else pytest.mark.long)
+        for seed in range(SEEDS)
     ],
 )
-def test_random_clusters_keep_every_invariant(part: int) -> None:
-    assert main(["--start", str(part * SEEDS_PER_PART), "--seeds", str(SEEDS_PER_PART)]) == 0
+def test_random_clusters_keep_every_invariant(seed: int) -> None:
+    assert main(["--start", str(seed), "--seeds", "1"]) == 0
 
 
 def test_the_same_seed_is_the_same_history() -> None:

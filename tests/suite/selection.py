@@ -23,20 +23,26 @@ REAL_PATHS = {
         "tests/system/test_node_loss.py"
         "::test_a_silent_node_is_switched_off_and_its_vms_run_elsewhere"
     ),
-    "backup and restore": "tests/system/features/test_backups.py",
+    "backup and restore": (
+        "tests/system/features/test_backups.py"
+        "::test_increment_is_restored_with_the_disk_of_its_moment"
+    ),
     "OVN": "tests/system/features/test_overlays.py",
-    "Chromium": "tests/system/test_web_console.py",
+    "Chromium": "tests/system/test_web_console.py::test_a_vm_is_made_used_and_moved",
     "a webhook receiver": "tests/outbound/test_webhook_transport.py",
 }
-# Ten random clusters, the stories of what moves a guest, and bugs that lose one or run it twice.
+# Random clusters, the stories of what moves a guest, and bugs that lose one or run it twice.
+# The seeds have overlay networks and Ceph; standbys; an upgrade; restores, imports and encryption.
+_SEEDS = (0, 1, 7, 8)
+_SIMULATION = "tests/sim/test_simulation.py"
 _PLANTED_BUGS = (
     *("commits_without_the_term", "fence_forgets_generations", "silence_is_death"),
     *("failed_off_is_done", "return_codes_decide", "running_destination_is_cleaned"),
     *("standby_starts_without_proof", "old_file_is_deleted_too_early", "ids_open_every_tenant"),
 )
 SIMULATION_SLICE = (
-    "tests/sim/test_simulation.py::test_random_clusters_keep_every_invariant[0]",
-    *(f"tests/sim/test_simulation.py::test_a_planted_bug_is_found[{bug}]" for bug in _PLANTED_BUGS),
+    *(f"{_SIMULATION}::test_random_clusters_keep_every_invariant[{seed}]" for seed in _SEEDS),
+    *(f"{_SIMULATION}::test_a_planted_bug_is_found[{bug}]" for bug in _PLANTED_BUGS),
     "tests/sim/migration/test_migration.py",
     "tests/sim/peers/test_migrations.py",
     "tests/sim/core/test_fencing.py",

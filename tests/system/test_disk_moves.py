@@ -1,7 +1,4 @@
-"""Moves disks of real guests between pools: no block is lost, and no file is left over.
-
-`test_backups.py` has the one move of the default suite.
-"""
+"""Moves disks of real guests between pools: no block is lost, and no file is left over."""
 
 from __future__ import annotations
 

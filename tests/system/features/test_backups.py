@@ -133,6 +133,20 @@ def test_single_disk_of_a_backup_is_restored_as_a_volume(history: History, tmp_p
     assert file.stat().st_blocks * 512 < 2 * USED_MIB * MIB
 
 
+def test_increment_is_restored_with_the_disk_of_its_moment(history: History) -> None:
+    """The default suite runs this story alone."""
+    cell = history.cell
+    history.record("base", 17)
+    assert_increment(history.record("increment", 18))
+    cell.guest(NAME).write(19)
+
+    cell.restore(history.made["increment"], into="new-vm", name="restored")
+
+    cell.guest("restored").wait_for_agent()
+    assert cell.guest("restored").checksum() == history.sums["increment"]
+    succeeded(cell.api.wait(cell.api.delete_vm("restored")))
+
+
 def test_backup_is_exported_with_the_disk_of_its_moment(history: History, tmp_path: Path) -> None:
     novacron = Novacron(history.cell.lab.state())
     backup, output = history.record("exported", 12), tmp_path / "export"
