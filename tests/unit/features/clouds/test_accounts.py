@@ -140,7 +140,8 @@ def test_unused_providers_import_no_library() -> None:
 
 def test_missing_boto3_is_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(sys.modules, "boto3", None)
-    monkeypatch.delitem(sys.modules, "shared.providers.aws", raising=False)
+    for name in [name for name in sys.modules if name.startswith("shared.providers.aws")]:
+        monkeypatch.delitem(sys.modules, name)
     worker = Worker(Setup(checked_account(AWS, "", "", CSV), frozenset(), "", False))
     answer = worker.answer(Call("identify", raw(()), 1))
     assert answer.error == CloudNotAsked.code
