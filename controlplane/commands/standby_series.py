@@ -12,10 +12,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.standby_rules import copies_elsewhere
-from shared.errors import DiskMissing
+from shared.errors import DiskMissing, StateConflict
 from shared.model import Node, Vm
 from shared.records.standbys import Standby, StandbyDisk, StandbySeries, gib_by_pool
 from shared.text.standby_text import stamp
+
+ONLY_DATA = "so its standby copies may be its only data"
 
 
 def retire(transaction: Transaction, series: Iterable[StandbySeries]) -> None:
@@ -32,7 +34,15 @@ def why_copies_stay(vm: Vm, series: Iterable[StandbySeries]) -> str:
     fault = vm.status.fault
     if fault is None or fault.code != DiskMissing.code or not copies_elsewhere(series, vm):
         return ""
-    return "a disk is missing, so its standby copies may be its only data"
+    return f"a disk is missing, {ONLY_DATA}"
+
+
+def deletion_refused(vm: Vm, why: str) -> StateConflict:
+    return StateConflict(
+        f"cannot delete {vm.name!r}: {why}, and an undelete would not restore them. Start it from "
+        f"a copy (novacron standby start {vm.name}), or give the data up (novacron vm rm "
+        f"{vm.name} --purge)"
+    )
 
 
 def delete_standby_of(transaction: Transaction, vm: Vm, by: Author) -> None:

@@ -43,7 +43,12 @@ from controlplane.commands.operations import (
 from controlplane.commands.reservations import check_start_unreserved
 from controlplane.commands.resources.disk_keys import new_disk_state
 from controlplane.commands.schedule_marks import is_off_by_schedule, with_power_request
-from controlplane.commands.standby_series import delete_standby_of, retire, why_copies_stay
+from controlplane.commands.standby_series import (
+    delete_standby_of,
+    deletion_refused,
+    retire,
+    why_copies_stay,
+)
 from controlplane.commands.start_order.queue import dequeued
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -354,11 +359,7 @@ class DeleteVm(Struct, frozen=True, kw_only=True, tag="delete_vm"):
             )
         why = why_copies_stay(vm, transaction.standby_series_of(vm.id))
         if why and (transaction.is_automatic or not self.purge):
-            raise StateConflict(
-                f"cannot delete {vm.name!r}: {why}, and an undelete would not restore them. Start "
-                f"it from a copy (novacron standby start {vm.name}), or give the data up (novacron "
-                f"vm rm {vm.name} --purge)"
-            )
+            raise deletion_refused(vm, why)
         unknown = undeletable_data(vm)
         if unknown:
             raise StateConflict(

@@ -23,6 +23,7 @@ from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.extensions import Extensions
 from controlplane.services.operation_starts import check_capacity, start_notes
+from controlplane.services.placement.lost_disks import check_disks_remain
 from controlplane.services.placement.placement import hypothetical_vm, planned
 from controlplane.services.pricing import month_price
 from controlplane.services.revisions import cluster_revision
@@ -220,6 +221,8 @@ async def plan_delete(
     vm = find_any_vm(context, principal, reference).record
     revision = cluster_revision(context.state)
     await dry_run(context, action_command(context, principal, vm, VmAction.DELETE, purge=purge))
+    if not purge:
+        await check_disks_remain(context, vm)
     planned_one = planned_vm(context, vm, VmAction.DELETE, None)
     keep_s, note = deletion_outcome(context.state, vm, purge=purge)
     notes = (*planned_one.notes, note)

@@ -17,6 +17,7 @@ from controlplane.services.clouds import CloudVms, action_command
 from controlplane.services.context import Context, Permission, Principal, Scope
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.pages import check_whole_limit, records, walk
+from controlplane.services.placement.lost_disks import check_disks_remain
 from controlplane.services.revisions import catch_up_with_leader, epoch_of
 from controlplane.services.schemas.requests import NewVm, VmQuery
 from controlplane.services.schemas.rows import VmRowList
@@ -217,6 +218,8 @@ async def delete_vm(
     """Start deleting a VM. Raises Forbidden, NotFound, StateConflict, what committing raises."""
     vm = find_any_vm(context, principal, reference).record
     command = action_command(context, principal, vm, VmAction.DELETE, purge=purge)
+    if not purge:
+        await check_disks_remain(context, vm)
     return await start_operation(context, command)
 
 

@@ -236,6 +236,29 @@ def test_copies_of_a_vm_without_its_disk_outlast_their_standby(while_off: bool) 
     run(story)
 
 
+@pytest.mark.parametrize("returns", [False, True])
+def test_copies_stay_when_a_stopped_vm_loses_its_disk_unnoticed(returns: bool) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(every_s=HOUR_S)
+        await stop(bench)
+        await bench.until(lambda: bench.copies[-1].at_rest)
+        await asyncio.sleep(5)  # until the captured files are deleted
+        context, copied = bench.cluster.context(), bench.data()
+        with unmounted(bench.node):
+            with pytest.raises(StateConflict, match=r"does not find .*only data"):
+                await delete_vm(context, ADMIN, "web-1")
+            await delete_item(context, ADMIN, STANDBYS, "shops")
+            await asyncio.sleep(100)
+            assert bench.vm.status.fault is None
+            assert bench.copies
+            if not returns:
+                await bench.start_from()
+                assert bench.data() == copied
+        await bench.until(lambda: not context.state.standby_series_of(bench.vm.id), 100)
+
+    run(story)
+
+
 def test_stopped_vm_starts_from_its_copy_when_its_node_is_back_without_the_disk() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.protect(every_s=HOUR_S, on_node_loss="restart")
