@@ -34,16 +34,33 @@ def retain_copied_tpm(
         retain_firmware(transaction, vm, "from before the restore", EncryptedFirmware(tpm=state))
 
 
-def with_found_firmware(transaction: Transaction, vm: Vm, found: Sighting) -> Vm:
+def with_found_firmware(
+    transaction: Transaction, vm: Vm, found: Sighting, copy: RecordCopy | None
+) -> Vm:
     """Return a VM that keeps its node's TPM and variables; call it before the attempt is set."""
     attempt = vm.status.attempt
     is_open = attempt is not None and attempt.state is not AttemptState.ENDED
     if is_open or found.generation > attempt_generation(vm):
         # The variables that awaited a start have had it, and the node's are newer.
         vm = replace(vm, uefi_restored=False)
+    if copy is not None and attempt_generation(copy.vm) > attempt_generation(vm):
+        vm = _with_secure_boot_of(copy.vm, vm, found)
     # The file of a TPM that was removed or reset before the backup has an earlier generation.
     is_current = found.tpm_generation >= max(1, tpm_of(transaction, vm.id).current.generation)
     if not is_current or not has_level(transaction, TOPOLOGY_LEVEL):
         return vm
     spec = replace(vm.spec, hardware=replace(vm.spec.hardware, tpm=True))
     return with_tpm_used(transaction, replace(vm, spec=spec), found.tpm_generation)
+
+
+def _with_secure_boot_of(newer: Vm, vm: Vm, found: Sighting) -> Vm:
+    """Return a VM with the Secure Boot of its newer copy: a TPM's keys may depend on that."""
+    boot = replace(vm.spec.boot, secure_boot=newer.spec.boot.secure_boot)
+    if boot == vm.spec.boot or boot.firmware is not newer.spec.boot.firmware:
+        return vm
+    vm = replace(vm, spec=replace(vm.spec, boot=boot))
+    has_ended = newer.status.attempt and newer.status.attempt.state is AttemptState.ENDED
+    if newer.uefi_restored and has_ended and found.generation == attempt_generation(newer):
+        # It was switched after the last start, so the node's variables lack that.
+        return replace(vm, uefi_variables=newer.uefi_variables, uefi_restored=True)
+    return vm

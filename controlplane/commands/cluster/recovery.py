@@ -263,7 +263,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     ) -> None:
         power = Power.STOPPED if has_migrated(vm) or vm.moved else power
         vm = without_past_discards(vm, place.seen.generation)
-        vm = with_found_firmware(transaction, vm, place.seen.sighting)
+        vm = with_found_firmware(transaction, vm, place.seen.sighting, self.copy)
         seen, before = place.seen, vm.status
         attempt = Attempt(
             generation=seen.generation,

@@ -13,7 +13,8 @@ from controlplane.services.vm.tpm import TpmResetOrder, get_tpm, reset_tpm
 from controlplane.services.vm.vms import change_vm
 from shared.derived.states import VmAction
 from shared.firmware.secure_boot_keys import with_secure_boot
-from shared.model import DiskSpec
+from shared.firmware.variable_store import secure_boot_is_on
+from shared.model import DiskSpec, ObservedPower
 from shared.parts.hardware import HardwareSpec
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
@@ -152,5 +153,29 @@ def test_variables_that_awaited_a_start_do_not_replace_the_guests_newer_ones() -
         await restore(bench, backup)
         await act(bench, VmAction.START)
         assert b"new entry " in files[vm_id]
+
+    run(story)
+
+
+@pytest.mark.parametrize("has_started", [True, False])
+def test_secure_boot_that_was_switched_on_since_the_backup_stays_on(has_started: bool) -> None:
+    async def story(bench: Bench) -> None:
+        await start_uefi_vm(bench)
+        files, vm_id = node(bench).state.uefi_variables, vm(bench).id
+        backup = await Disaster(bench).back_up()
+        await act(bench, VmAction.STOP)
+        await act(bench, VmAction.START)
+        files[vm_id] = zlib.decompress(with_secure_boot(with_secure_boot(b"", True), False))
+        await act(bench, VmAction.STOP)
+        await asyncio.sleep(130)
+        await change(bench, boot={"secure_boot": True})
+        if has_started:
+            await act(bench, VmAction.START)
+        await asyncio.sleep(10)
+
+        await restore(bench, backup)
+        assert vm(bench).spec.boot.secure_boot
+        assert vm(bench).status.power_seen is ObservedPower.RUNNING
+        assert secure_boot_is_on(zlib.compress(files[vm_id]))
 
     run(story)
