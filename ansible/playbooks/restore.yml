@@ -5,6 +5,7 @@
 #
 # etcd must run and be empty; -e novacron_replace=true deletes the cluster that it contains. Read
 # docs/disaster-recovery.md first. Name nodes that joined after the backup: -e '{"novacron_also_await": ["n4"]}'.
+# -e novacron_undo_revocations=true brings back the access that was revoked since the backup.
 - name: Stop the control plane
   hosts: novacron_controlplane
   gather_facts: false
@@ -56,6 +57,7 @@
               '/bin/sh', '-c', 'NOVACRON_ETCD__TLS__KEY=$CREDENTIALS_DIRECTORY/etcd.key exec "$0" "$@"',
               '/opt/novacron/current/controlplane/bin/novacron', 'cluster', 'restore', '/run/novacron-restore.backup', '--yes']
               + (['--replace'] if novacron_replace | default(false) | bool else [])
+              + (['--undo-revocations'] if novacron_undo_revocations | default(false) | bool else [])
               + (['--also-await'] | product(novacron_also_await | default([])) | flatten) }}
           changed_when: true
           register: novacron_restored

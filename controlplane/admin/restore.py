@@ -18,16 +18,24 @@ from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.format import Summary
 from controlplane.cluster_backup.into_etcd import Present, inspect_store, refusals, too_large, write
 from controlplane.cluster_backup.restoration import Restoration, make_restoration, new_epoch
+from controlplane.cluster_backup.revocations import (
+    LaterChanges,
+    Revocations,
+    last_seq,
+    repeat_revocations,
+)
 from controlplane.features.ledger.day_file import decoded
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.startup.config import DEFAULT_CONFIG, ControlPlaneConfig
 from controlplane.startup.replica_files import (
+    audit_directory,
     etcd_tls,
     history_file,
     ledger_directory,
     only_process,
     read_bootstrap,
 )
+from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.etcd_pool import connect
 from controlplane.store.history import History
 from shared.errors import (
@@ -51,6 +59,7 @@ class RestoreRequest(Struct, frozen=True, kw_only=True):
     config_file: Path | None = None
     replace: bool = False
     also_awaited: tuple[str, ...] = ()
+    undo_revocations: bool = False
 
 
 class Plan(Struct, frozen=True, kw_only=True):
@@ -59,6 +68,8 @@ class Plan(Struct, frozen=True, kw_only=True):
     summary: Summary
     present: Present
     restoration: Restoration
+    later: LaterChanges
+    revocations: Revocations
 
 
 Agree = Callable[[Plan], None]
@@ -116,7 +127,7 @@ class _Restore:
             faults += refusals(header, present, self._own, now, replace=self._asked.replace)
             if faults or summary is None:
                 raise RestoreRefused(tuple(faults))
-            plan = self._plan(summary, present)
+            plan = await self._plan(summary, present)
             faults += too_large(plan.restoration, etcd.quota_bytes)
             if faults:
                 raise RestoreRefused(tuple(faults))
@@ -128,20 +139,44 @@ class _Restore:
         finally:
             await store.close()
 
-    def _plan(self, summary: Summary, present: Present) -> Plan:
+    async def _plan(self, summary: Summary, present: Present) -> Plan:
         now = self._clock.now()
         known = [summary.header.epoch]
         if present.cluster is not None:
             known.append(present.cluster.epoch)
+        items = BackupFile(self._asked.file).keys()
+        later = await self._later_changes(last_seq(items))
+        undo = self._asked.undo_revocations
+        revocations = Revocations(items) if undo else repeat_revocations(items, later)
         restoration = make_restoration(
             summary.header,
-            BackupFile(self._asked.file).keys(),
+            revocations.items,
             new_epoch(known, now),
             now,
             IdSource(self._own.cell, self._clock, self._rng),
             self._asked.also_awaited,
         )
-        return Plan(summary=summary, present=present, restoration=restoration)
+        return Plan(
+            summary=summary,
+            present=present,
+            restoration=restoration,
+            later=later,
+            revocations=revocations,
+        )
+
+    async def _later_changes(self, after: int) -> LaterChanges:
+        """Return what this replica has audited since the backup, if its files have survived."""
+        later, file = LaterChanges(), history_file(self._config.data_dir)
+        if not file.exists():
+            return later
+        history = History(file, inline, AuditArchive(audit_directory(self._config.data_dir)))
+        try:
+            while page := await history.audit_page(after):
+                later.add(page.records)
+                after = page.last
+        finally:
+            await history.close()
+        return later
 
     def _write_ledger(self) -> None:
         """Add the backup's days to this replica's files; those from after the backup stay."""

@@ -9,6 +9,7 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from controlplane.cli.core.errors import Exit
 from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.services.schemas.views import EventList
 from shared.model import NodeState, VmPhase
@@ -40,6 +41,7 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         for name in ("stays", "goes"):
             await world.api.done(await world.api.create(name, disks=DISK))
         backup = tmp_path / "cell.backup"
+        stolen = await service_key(world)
 
         taken = await novacron(world, "cluster", "backup", str(backup))
         assert (taken.code, taken.out) == (0, f"{backup}\n"), taken
@@ -48,13 +50,18 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
 
         await world.api.done(await world.api.delete("goes", purge=True))
         new = await world.api.done(await world.api.create("new", disks=DISK))
+        assert (await novacron(world, "vm", "ls", token=stolen["token"])).code == 0
+        await world.api.send("DELETE", f"{BASE}/api-keys/{stolen['id']}")
         before = {node.name: node.generations() for node in nodes}
         await refused_while_a_replica_runs(world, backup)
 
         assert world.replica.terminate() == 0
         await stack.enter_async_context(another_etcd(world))
         await refused_when_damaged(world, backup)
+        assert "revoked again" not in (await restore(world, backup, "--undo-revocations")).errors
         first = await restore(world, backup, "--yes")
+        assert "revoked again: api key stolen" in first.errors
+        assert "vm.delete (1)" in first.errors
         assert first.code == 0, first
         assert "no VM is started, placed or moved until" in first.errors
         done = await restored_once_more(world, backup)
@@ -74,8 +81,17 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         assert {vm.name for vm in await world.api.vms()} == {"stays", "goes"}
         status = await novacron(world, "cluster", "status")
         assert "1 VM is without a record" in status.out
+        assert (await novacron(world, "vm", "ls", token=stolen["token"])).code == Exit.AUTH
         await history_goes_on(world)
         await world.api.done(await world.api.create("later", disks=DISK))
+
+
+async def service_key(world: World) -> dict[str, str]:
+    await world.api.send("POST", f"{BASE}/service-accounts", {"name": "ci"})
+    grant = {"role": "viewer", "tenant": "default"}
+    await world.api.send("POST", f"{BASE}/service-accounts/ci/actions/grant", grant)
+    order = {"name": "stolen", "service_account": "ci"}
+    return (await world.api.send("POST", f"{BASE}/api-keys", order)).json()
 
 
 async def refused_while_a_replica_runs(world: World, backup: Path) -> None:

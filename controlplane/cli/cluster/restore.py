@@ -5,6 +5,7 @@ It runs on a replica's machine, with every replica stopped.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -37,6 +38,11 @@ NAMES_SHOWN_MAX = 20
     multiple=True,
     help="Also wait for this node, which joined after the backup, before starting VMs.",
 )
+@click.option(
+    "--undo-revocations",
+    is_flag=True,
+    help="Bring back the keys, accounts, roles and nodes that were revoked since the backup.",
+)
 @yes_option
 @pass_invocation
 def restore(
@@ -45,6 +51,7 @@ def restore(
     config_file: Path | None,
     replace: bool,
     also_awaited: tuple[str, ...],
+    undo_revocations: bool,
     yes: bool,
 ) -> None:
     """Restore the control plane from a backup FILE.
@@ -57,7 +64,11 @@ def restore(
     from controlplane.admin.restore import RestoreRequest, restore
 
     request = RestoreRequest(
-        file=file, config_file=config_file, replace=replace, also_awaited=also_awaited
+        file=file,
+        config_file=config_file,
+        replace=replace,
+        also_awaited=also_awaited,
+        undo_revocations=undo_revocations,
     )
 
     def confirm_plan(plan: Plan) -> None:
@@ -88,7 +99,28 @@ def _plan_lines(plan: Plan) -> list[str]:
         )
     if restoration.left_out:
         lines.append(f"unreadable records will be skipped: {_names(restoration.left_out)}")
-    return lines
+    return [*lines, *map(out.printable, _later_lines(plan))]
+
+
+def _later_lines(plan: Plan) -> Iterator[str]:
+    later, revocations = plan.later, plan.revocations
+    if later.until is None:
+        yield (
+            "this replica has no audit record newer than the backup: any access that was revoked "
+            "since is valid again"
+        )
+        return
+    yield f"this replica's audit log reaches until {out.stamp(later.until)}"
+    if later.actions:
+        counts = ", ".join(f"{action} ({n})" for action, n in sorted(later.actions.items()))
+        yield f"the backup lacks these requests: {counts}"
+    if revocations.revoked:
+        yield (
+            f"revoked again: {_names(revocations.revoked)}. If that leaves no administrator, run "
+            "novacron init --new-admin-token"
+        )
+    if revocations.unclear:
+        yield f"check after the restore: {', '.join(revocations.unclear)}"
 
 
 def _result_lines(plan: Plan) -> list[str]:

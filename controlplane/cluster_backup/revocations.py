@@ -1,0 +1,177 @@
+"""Repeats in a backup's records the revocations that a replica has audited since. Pure.
+
+Access is only ever reduced: a right that was granted since the backup does not come back.
+"""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Sequence
+from datetime import datetime
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from controlplane.store import keys
+from shared.errors import RecordUnreadable
+from shared.model import Record
+from shared.records.admission import Admission
+from shared.records.coordination import Applied
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, User
+from shared.records.sign_on import IdentityProvider
+from shared.runtime.codec import pack, unpack
+
+Items = Sequence[tuple[str, bytes]]
+_Access = ApiKey | User | ServiceAccount | IdentityProvider
+
+_KINDS: dict[type[Record], str] = {
+    ApiKey: "api_key",
+    User: "user",
+    ServiceAccount: "service_account",
+    IdentityProvider: "identity_provider",
+}
+_JOINS = ("node.admitted", "node.waits_for_approval")
+# Logins and reads, which nobody repeats.
+_NO_CHANGES = ("session.", "login_link.", "backup.list_files", "backup.download_files")
+# An audit record has a long value only as the beginning of a text.
+_CUT = "its audit record is abridged"
+_DOUBTS = {
+    "user.set_password": "the old password is valid again",
+    "user.begin_second_factor": "the new second factor is lost",
+}
+
+
+class LaterChanges:
+    """Collects what a replica's audit log has beyond a backup; ``until`` is its last time."""
+
+    def __init__(self) -> None:
+        self.until: datetime | None = None
+        self.actions: Counter[str] = Counter()
+        self.of_accounts: dict[str, list[AuditRecord]] = {}
+        self.revoked_nodes: dict[str, datetime] = {}
+
+    def add(self, records: Iterable[AuditRecord]) -> None:
+        """Take records in their order."""
+        for record in records:
+            self.until = record.at
+            if record.refused or record.action.startswith(_NO_CHANGES):
+                continue
+            self.actions[record.action] += 1
+            if record.action.partition(".")[0] in _KINDS.values():
+                self.of_accounts.setdefault(record.object, []).append(record)
+            elif record.action == "node.revoked":
+                self.revoked_nodes[record.object] = record.at
+            elif record.action in _JOINS:
+                self.revoked_nodes.pop(record.object, None)
+
+
+class Revocations(Struct, frozen=True):
+    """A backup's ``items`` without the access that was ``revoked``, which is listed in words.
+
+    ``unclear`` names what has changed in a way that the audit log does not show.
+    """
+
+    items: Items
+    revoked: tuple[str, ...] = ()
+    unclear: tuple[str, ...] = ()
+
+
+def last_seq(items: Items) -> int:
+    """Return the ``seq`` of the last entry of history that a backup includes."""
+    marker = next((value for key, value in items if key == keys.COMMIT_MARKER), None)
+    return 0 if marker is None else unpack(marker, Applied).seq
+
+
+def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
+    result, revoked, unclear = dict(items), list[str](), list[str]()
+    for key, record in _access_records(items):
+        word, audited = _KINDS[type(record)], later.of_accounts.get(record.id, ())
+        name = f"{word.replace('_', ' ')} {record.name or record.id}"
+        if any(entry.action == f"{word}.delete" for entry in audited):
+            del result[key]
+            revoked.append(name)
+            continue
+        doubts = {_DOUBTS[entry.action] for entry in audited if entry.action in _DOUBTS}
+        reduced = record
+        if isinstance(record, IdentityProvider):
+            reduced = _reduced_provider(record, audited, doubts)
+        elif isinstance(record, Account):
+            reduced = _reduced_account(record, audited, doubts)
+        if reduced != record:
+            result[key] = pack(reduced)
+            revoked.append(f"rights of {name}")
+        unclear += (f"{name} ({doubt})" for doubt in sorted(doubts))
+    for node, at in later.revoked_nodes.items():
+        admission = Admission(id=node, address="", approved=False, created_at=at, revoked_at=at)
+        result[keys.record_key(admission)] = pack(admission)
+        revoked.append(f"node {node}")
+    return Revocations(list(result.items()), tuple(revoked), tuple(unclear))
+
+
+def _access_records(items: Items) -> Iterator[tuple[str, _Access]]:
+    """Yield keys, accounts and providers, without copies of a hub's, which it sends again."""
+    for key, value in items:
+        try:
+            if not keys.holds_record(key) or keys.record_kind(key) not in _KINDS:
+                continue
+            record = unpack(value, keys.record_kind(key))
+        except RecordUnreadable:
+            continue  # The restore leaves it out, and says so.
+        if isinstance(record, _Access) and not getattr(record, "hub_id", ""):
+            yield key, record
+
+
+def _values(audited: Iterable[AuditRecord], field: str) -> list[tuple[object, object]]:
+    """Return a field of the audited object before and after each of its changes."""
+    return [
+        (change.before, change.after)
+        for entry in audited
+        for change in entry.changes
+        if (change.object, change.field) == (entry.object, field)
+    ]
+
+
+def _lower(role: Role, later: object) -> Role | None:
+    """Return the lower of a role and its later value; None if there is no later one."""
+    return next((rank for rank in RANKS if rank in (role, later)), None) if later else None
+
+
+def _reduced_account(
+    account: User | ServiceAccount, audited: Sequence[AuditRecord], doubts: set[str]
+) -> User | ServiceAccount:
+    if (disabled := _values(audited, "disabled")) and disabled[-1][1]:
+        account = replace(account, disabled=True)
+    for _, after in _values(audited, "roles")[-1:]:
+        if not isinstance(after, dict):
+            doubts.add(_CUT)
+            continue
+        roles = {place: _lower(role, after.get(place)) for place, role in account.roles.items()}
+        account = replace(account, roles={place: role for place, role in roles.items() if role})
+    if isinstance(account, ServiceAccount):
+        removed = [before for before, _ in _values(audited, "trusts")]
+        if any(isinstance(trusts, str) for trusts in removed):
+            doubts.add(_CUT)
+        kept = (trust for trust in account.trusts if trust.id not in str(removed))
+        account = replace(account, trusts=tuple(kept))
+    return account
+
+
+def _reduced_provider(
+    provider: IdentityProvider, audited: Sequence[AuditRecord], doubts: set[str]
+) -> IdentityProvider:
+    later: dict[tuple[str, str], object] = {}
+    for before, after in _values(audited, "rules"):
+        for rules, is_granted in ((before, False), (after, True)):
+            if not isinstance(rules, list):
+                doubts.add(_CUT)
+                continue
+            for rule in rules:
+                place = (provider.group_key(rule["group"]), rule["tenant"])
+                later[place] = rule["role"] if is_granted else None
+    kept = []
+    for old in provider.rules:
+        role = _lower(old.role, later.get((provider.group_key(old.group), old.tenant), old.role))
+        if role is not None:
+            kept.append(replace(old, role=role))
+    return replace(provider, rules=tuple(kept))

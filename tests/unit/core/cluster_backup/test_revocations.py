@@ -1,0 +1,122 @@
+"""Tests which access stays revoked when an older backup is restored."""
+
+from __future__ import annotations
+
+from typing import Any
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.cluster_backup.revocations import LaterChanges, Revocations, repeat_revocations
+from controlplane.commands.identity.accounts import ChangeAccount, DeleteAccount, SetRole
+from controlplane.commands.identity.api_keys import DeleteApiKey
+from controlplane.commands.node.admission import RevokeNode
+from controlplane.commands.transaction import Transaction
+from controlplane.features.sign_on.commands.programs import EndTrusts
+from controlplane.features.sign_on.commands.providers import DeleteProvider, SetGroupRole
+from controlplane.store import keys
+from shared.model import Record
+from shared.records.admission import Admission
+from shared.records.history_entries import AuditRecord
+from shared.records.identity import ApiKey, Role, ServiceAccount, Trust, User
+from shared.records.sign_on import GroupRole, IdentityProvider
+from shared.runtime.codec import pack, unpack
+from tests.worlds.core.tables import NOW, a_cluster, a_node, world_of
+from tests.worlds.core.world import USER
+
+TIMES: dict[str, Any] = {"created_at": NOW, "updated_at": NOW}
+ADA = User(id="ada", name="ada", roles={"": Role.OPERATOR}, **TIMES)
+KEY = ApiKey(id="key", sha256="", principal="ada", role="", owner=ADA.id, created_at=NOW)
+RULE = GroupRole(group="ops", tenant="", role=Role.OPERATOR)
+SSO = IdentityProvider(id="sso", name="sso", issuer="https://id.example", rules=(RULE,), **TIMES)
+TRUST = Trust(id="trust-1", provider=SSO.id, claims={"sub": "main"})
+CI = ServiceAccount(id="ci", name="ci", tenant="default", roles={}, trusts=(TRUST,), **TIMES)
+BACKUP = (ADA, KEY, SSO, CI)
+
+
+def role(value: Role | None) -> SetRole:
+    return SetRole(account_id=ADA.id, tenant="", role=value, by=USER)
+
+
+def rule(value: Role | None) -> SetGroupRole:
+    return SetGroupRole(provider_id=SSO.id, group="ops", tenant="", role=value, by=USER)
+
+
+def disabled(value: bool) -> ChangeAccount:
+    return ChangeAccount(account_id=ADA.id, disabled=value, by=USER)
+
+
+def audited(backup: tuple[Record, ...], *commands: Any) -> list[AuditRecord]:
+    class Described:
+        def decide(self, transaction: Transaction) -> None:
+            since = transaction.savepoint()
+            command.decide(transaction)
+            transaction.describe_changes(since)
+
+    world = world_of(a_cluster(), a_node("n1"), *backup)
+    for command in commands:  # noqa: B007
+        world.apply(Described())
+    entries = (unpack(pack(entry), type(entry)) for entry in world.state.history.values())
+    return [entry for entry in entries if isinstance(entry, AuditRecord)]
+
+
+def restored(backup: tuple[Record, ...], log: list[AuditRecord]) -> Revocations:
+    later = LaterChanges()
+    later.add(log)
+    return repeat_revocations([(keys.record_key(it), pack(it)) for it in backup], later)
+
+
+def records_of(result: Revocations) -> dict[str, Any]:
+    records = (unpack(value, keys.record_kind(key)) for key, value in result.items)
+    return {record.id: record for record in records}
+
+
+@pytest.mark.parametrize(
+    ("commands", "changed"),
+    [
+        ([DeleteApiKey(key_id=KEY.id, by=USER)], {KEY.id: None}),
+        ([DeleteAccount(account_id=ADA.id, by=USER)], {ADA.id: None}),
+        ([DeleteAccount(account_id=CI.id, by=USER)], {CI.id: None}),
+        ([DeleteProvider(provider_id=SSO.id, by=USER)], {SSO.id: None}),
+        ([disabled(True)], {ADA.id: replace(ADA, disabled=True)}),
+        ([disabled(True), disabled(False)], {}),
+        ([role(None)], {ADA.id: replace(ADA, roles={})}),
+        ([role(Role.VIEWER)], {ADA.id: replace(ADA, roles={"": Role.VIEWER})}),
+        ([role(None), role(Role.CLUSTER_ADMIN)], {}),
+        ([rule(None)], {SSO.id: replace(SSO, rules=())}),
+        ([rule(Role.VIEWER)], {SSO.id: replace(SSO, rules=(replace(RULE, role=Role.VIEWER),))}),
+        ([rule(None), rule(Role.CLUSTER_ADMIN)], {}),
+        (
+            [EndTrusts(account_id=CI.id, provider_id=SSO.id, claims=None, by=USER)],
+            {CI.id: replace(CI, trusts=())},
+        ),
+    ],
+)
+def test_access_is_the_lesser_of_the_backups_and_the_last_audited_one(
+    commands: list[Any], changed: dict[str, Record | None]
+) -> None:
+    result = restored(BACKUP, audited(BACKUP, *commands))
+
+    expected = {record.id: record for record in BACKUP} | changed
+    assert records_of(result) == {key: record for key, record in expected.items() if record}
+    assert (len(result.revoked), result.unclear) == (len(changed), ())
+
+
+def test_a_refused_request_revokes_nothing() -> None:
+    (deletion,) = audited(BACKUP, DeleteApiKey(key_id=KEY.id, by=USER))
+    assert restored(BACKUP, [replace(deletion, refused="forbidden")]).revoked == ()
+
+
+def test_a_node_stays_revoked_unless_it_has_joined_again() -> None:
+    (revoked,) = audited((), RevokeNode(name=a_node("n1").name, reason="stolen", by=USER))
+    (admission,) = records_of(restored((), [revoked])).values()
+    assert isinstance(admission, Admission)
+    assert (admission.id, admission.revoked_at) == (revoked.object, revoked.at)
+    assert restored((), [revoked, replace(revoked, action="node.admitted")]).items == []
+
+
+def test_roles_that_the_audit_log_has_abridged_are_named() -> None:
+    many = {f"tenant-{number:030}": Role.VIEWER for number in range(9)}
+    backup = (replace(ADA, roles=ADA.roles | many),)
+    result = restored(backup, audited(backup, role(None)))
+    assert result.unclear == ("user ada (its audit record is abridged)",)
