@@ -10,6 +10,7 @@ SQLite's thread; no record moves from there while one of them runs.
 from __future__ import annotations
 
 import hashlib
+import io
 import logging
 import zlib
 from bisect import bisect_right
@@ -153,6 +154,25 @@ class AuditArchive:
             # A check of the records then reports that the deleted ones are missing.
             log.error("%s was damaged or changed: %s", path, error)
             return None
+
+    def packed(self, first: int) -> bytes:
+        """Return a file as a tar archive, the oldest with the note of those that have expired.
+
+        The same content gives the same bytes. Raises RecordUnreadable if it is damaged, OSError.
+        """
+        import tarfile  # Most replicas never need it.
+
+        self.read(first)
+        paths, note = [self._path(first)], self._folder / _EXPIRED
+        if first == self.firsts()[0] and note.exists():
+            paths.append(note)
+        packed = io.BytesIO()
+        with tarfile.open(fileobj=packed, mode="w") as archive:
+            for path in paths:
+                data, member = path.read_bytes(), tarfile.TarInfo(f"audit/{path.name}")
+                member.size, member.mode = len(data), _MODE
+                archive.addfile(member, io.BytesIO(data))
+        return packed.getvalue()
 
     def add(self, records: Sequence[AuditRecord]) -> None:
         """Add records, oldest first, and return once they are on the disk.

@@ -137,6 +137,15 @@ class History:
         if self._archive is not None:
             await self._in_thread(partial(self._archive.expire, before))
 
+    async def archive_files(self) -> list[int]:
+        """Return the first ``seq`` of each file of archived audit records, in order."""
+        return [] if self._archive is None else await self._in_thread(self._archive.firsts)
+
+    async def packed_archive_file(self, first: int) -> bytes:
+        """Return one of ``archive_files`` as a tar archive. Raises RecordUnreadable."""
+        assert self._archive is not None, "it has files"
+        return await self._in_thread(partial(self._archive.packed, first))
+
     async def segment(self, after: int, until: int, limit: int) -> tuple[HistoryEntry, ...]:
         """Return the oldest entries in (``after``, ``until``], up to the first gap among them."""
         return await self._in_thread(lambda: self._segment(after, until, limit))

@@ -15,8 +15,13 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.cluster_backup.file import BackupFile
+from controlplane.features.backups.reconcilers.audit_files import BackUpAuditArchive
+from controlplane.store import audit_archive
+from controlplane.store.audit_archive import AuditArchive
+from controlplane.store.history import History
 from shared.messages.vault import (
     Accepted,
+    FileRead,
     FileRetention,
     KeepFile,
     MakeTarget,
@@ -25,11 +30,14 @@ from shared.messages.vault import (
 )
 from shared.parts.restores import Restored
 from shared.records.backups import Vault
+from shared.runtime.executor import inline
 from tests import previous_release
 from tests.vault import vault_process
 from tests.vault.saving import TARGET
 from tests.vault.vault_process import VaultProcess, running_vault
 from tests.worlds.agent.relay_world import Certificates
+from tests.worlds.commands.audit_chain import chain
+from tests.worlds.core.term_parts import term_parts
 from tests.worlds.features.own_backups import OwnBackups
 
 
@@ -103,3 +111,35 @@ def test_the_space_of_deleted_files_is_freed(vault: VaultProcess, directory: Pat
         vault.call(request, Accepted)
     segments = (directory / "backups" / "novacron" / "data").glob("*/*")
     assert size < sum(segment.stat().st_size for segment in segments) < 2 * size
+
+
+async def test_the_audit_archive_is_sent_once_and_comes_back_as_the_manual_says(
+    place: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(audit_archive, "RECORDS_MAX", 10)
+    it, records, sent = OwnBackups(), chain(range(1, 22)), list[str]()
+    await it.plan("used")
+    archive = AuditArchive(place / "data" / "audit")
+    with running_vault(place, Certificates(place)) as vault:
+        make = MakeTarget(target=it.target().id, url=str(place / "target"))
+        passphrase = vault.call(make, TargetMade).passphrase
+
+        async def call(_: Vault, request: VaultRequest, limit_s: float = 0) -> object:
+            if not isinstance(request, KeepFile):
+                return await asyncio.to_thread(vault.call, request, FileRead)
+            sent.append(request.kind[-2:])
+            return await asyncio.to_thread(vault.call, request, Accepted)
+
+        term = term_parts(applier=it, state=it.world.state, vaults=call, clock=it.world.clock)
+        for count in (15, 21, 21):
+            archive.add(records[:count])
+            await BackUpAuditArchive(term, History(None, inline, archive)).reconcile()
+    assert sent == ["01", "11", "11", "21"]
+
+    page = (Path(__file__).parents[2] / "docs" / "audit.md").read_text()
+    (script,) = (block for block in page.split("```") if block.startswith("\nborg list"))
+    home = {"HOME": str(place), "PATH": os.defpath, "BORG_PASSPHRASE": passphrase}
+    script = script.replace("/srv/backups/main", str(place / "target"))
+    await asyncio.to_thread(subprocess.check_call, ("sh", "-c", script), env=home, cwd=place)
+    back = AuditArchive(place / "audit")
+    assert [record for first in back.firsts() for record in back.read(first).records] == [*records]
