@@ -68,8 +68,8 @@ class RestoreOrder(Struct, frozen=True, kw_only=True):
     backed-up one.
 
     Over the same VM, which must be stopped, only ``disks`` are replaced, by default all. Its
-    current disks are kept as a snapshot until the guest has run for a while. It keeps its
-    present settings and link states, unless ``link`` is down.
+    current disks are kept as a snapshot for as long as those of a deleted VM, and until the guest
+    has run for ten minutes. It keeps its present settings and link states, unless ``link`` is down.
 
     As a volume, one ``disk`` is restored, which is then attached to the VM ``attach_to``.
 

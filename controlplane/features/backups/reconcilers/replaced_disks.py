@@ -1,4 +1,4 @@
-"""Deletes the disks that a restore has replaced, once the guest has run on the restored ones."""
+"""Deletes the disks that a restore has replaced, once a deleted VM's would be purged."""
 
 from __future__ import annotations
 
@@ -13,8 +13,8 @@ from shared.model import AttemptState, ObservedPower, Vm
 
 log = logging.getLogger("controlplane.reconcilers.backup.replaced_disks")
 
-# Gives a user time to inspect the restored guest and revert to the previous disks.
-RETENTION = timedelta(minutes=10)
+# A guest that has not run this long on the restored disks may not boot from them.
+RUN_MIN = timedelta(minutes=10)
 
 
 class ForgetReplaced:
@@ -26,11 +26,14 @@ class ForgetReplaced:
         self._term = term
 
     async def reconcile(self) -> None:
-        now = self._term.clock.now()
+        now, cluster = self._term.clock.now(), self._term.state.cluster()
+        if cluster is None:
+            return
+        retention = timedelta(seconds=cluster.deleted_vms.keep_s)
         due = [
             ForgetReplacedDisks(vm_id=vm.id, snapshot_id=snapshot, by=Author("leader"))
             for vm in (stored.record for stored in self._term.state.vms.values())
-            if vm.disks.snapshots and (snapshot := unneeded(vm, now))
+            if vm.disks.snapshots and (snapshot := unneeded(vm, now, retention))
         ]
         for command in due:
             try:
@@ -49,12 +52,13 @@ class ForgetReplaced:
                 )
 
 
-def unneeded(vm: Vm, now: datetime) -> str:
+def unneeded(vm: Vm, now: datetime, retention: timedelta) -> str:
     """Return the snapshot of replaced disks that a VM no longer needs; empty if there is none."""
     attempt = vm.status.attempt
     if attempt is None or attempt.state is not AttemptState.RUNNING:
         return ""
-    if vm.status.power_seen is not ObservedPower.RUNNING or now - attempt.permitted_at < RETENTION:
+    if vm.status.power_seen is not ObservedPower.RUNNING or now - attempt.permitted_at < RUN_MIN:
         return ""
     replaced = (snapshot for snapshot in vm.disks.snapshots if snapshot.replaced)
-    return next((each.id for each in replaced if each.created_at <= attempt.permitted_at), "")
+    until = min(attempt.permitted_at, now - retention)
+    return next((snapshot.id for snapshot in replaced if snapshot.created_at <= until), "")

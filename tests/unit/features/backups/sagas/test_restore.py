@@ -12,7 +12,7 @@ from controlplane.commands.vm.snapshots import RevertVm
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.features.backups.commands.backups import base_of
 from controlplane.features.backups.commands.restore_over import ForgetReplacedDisks
-from controlplane.features.backups.reconcilers.replaced_disks import RETENTION, unneeded
+from controlplane.features.backups.reconcilers.replaced_disks import RUN_MIN, unneeded
 from shared.derived.problems import problem
 from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict
@@ -117,8 +117,8 @@ async def test_a_stopped_vm_gets_its_old_disks_back_until_it_has_run_for_a_while
         (f"{vm.id}-data.qcow2",),
     ]
     now = there.clock.now()
-    assert unneeded(vm, now) == ""
-    assert unneeded(vm, now + RETENTION + timedelta(seconds=1)) == snapshot.id
+    assert unneeded(vm, now, timedelta()) == ""
+    assert unneeded(vm, now + RUN_MIN + timedelta(seconds=1), timedelta()) == snapshot.id
 
     there.apply(ForgetReplacedDisks(vm_id=vm.id, snapshot_id=snapshot.id, by=LEADER))
     await there.tend()

@@ -142,7 +142,7 @@ function Details({ backup, choice, change, problem }) {
       h(
         "p",
         { key: "same", class: "quiet" },
-        "The current disks are kept as a snapshot until the restored VM is running.",
+        "The current disks are kept as a snapshot, for as long as those of a deleted VM.",
       ),
     into !== "same-vm" &&
       h(TextField, {
