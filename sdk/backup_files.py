@@ -19,14 +19,17 @@ def read_file(
     path: str,
     entry: BackupFileView | None,
     tenant: str | None = None,
+    *,
+    allow_clear: bool | None = None,
 ) -> Generator[bytes, None, None]:
     """Yield the content of ``path``, whose listing has ``entry``.
 
     The entry says what must arrive: a proxy may change the headers, and end a cut response like a
     whole one. Raises Unreachable for a cut download, UnexpectedResponse for a damaged one.
     """
+    query = [("path", path), *([("allow_clear", "true")] if allow_clear else [])]
     with transport.download(
-        route, (("path", path),), tenant=tenant, base="", timeout_s=DISKS_IDLE_TIMEOUT_S
+        route, query, tenant=tenant, base="", timeout_s=DISKS_IDLE_TIMEOUT_S
     ) as stream:
         archive = _Archive(pieces := stream.pieces())
         try:

@@ -92,11 +92,11 @@ class BackupsResource(Resource):
         ``groups`` gives all NICs other ones, and ``unfiltered`` none. ``link`` is the link
         state of all NICs; by default the backed-up one. Over the same VM, which must be
         stopped, only ``disks`` are replaced, by default all. Its current disks are kept as a
-        snapshot until the guest has run for a while. It keeps its present settings and link
-        states, unless ``link`` is down. As a volume, one ``disk`` is restored, which is then
-        attached to the VM ``attach_to``. Damaged disks are rejected. With ``allow_damaged``,
-        they are restored with zeros in place of the lost data. ``name``: the name of the new VM
-        or volume.
+        snapshot for as long as those of a deleted VM, and until the guest has run for ten
+        minutes. It keeps its present settings and link states, unless ``link`` is down. As a
+        volume, one ``disk`` is restored, which is then attached to the VM ``attach_to``.
+        Damaged disks are rejected. With ``allow_damaged``, they are restored with zeros in
+        place of the lost data. ``name``: the name of the new VM or volume.
 
         ``POST /api/v1/backups/{backup}/actions/restore``
         """
@@ -155,11 +155,11 @@ class BackupsResource(Resource):
         ``groups`` gives all NICs other ones, and ``unfiltered`` none. ``link`` is the link
         state of all NICs; by default the backed-up one. Over the same VM, which must be
         stopped, only ``disks`` are replaced, by default all. Its current disks are kept as a
-        snapshot until the guest has run for a while. It keeps its present settings and link
-        states, unless ``link`` is down. As a volume, one ``disk`` is restored, which is then
-        attached to the VM ``attach_to``. Damaged disks are rejected. With ``allow_damaged``,
-        they are restored with zeros in place of the lost data. ``name``: the name of the new VM
-        or volume.
+        snapshot for as long as those of a deleted VM, and until the guest has run for ten
+        minutes. It keeps its present settings and link states, unless ``link`` is down. As a
+        volume, one ``disk`` is restored, which is then attached to the VM ``attach_to``.
+        Damaged disks are rejected. With ``allow_damaged``, they are restored with zeros in
+        place of the lost data. ``name``: the name of the new VM or volume.
 
         ``POST /api/v1/backups/{backup}/actions/restore``
         """
@@ -331,25 +331,30 @@ class BackupsResource(Resource):
         path: str | None = None,
         limit: int | None = None,
         cursor: str | None = None,
+        check_clear: bool | None = None,
     ) -> BackupFilesView:
         """List a backup's file systems, or a directory in one.
 
-        ``path`` is ``/`` or ``/DISK`` for the file systems, or ``/DISK/FILE-SYSTEM/…``.
+        ``path`` is ``/`` or ``/DISK`` for the file systems, or ``/DISK/FILE-SYSTEM/…``. With
+        ``check_clear``, the listing is refused if a download of ``path`` needs ``allow_clear``.
 
         ``GET /api/v1/backups/{backup}/files``
         """
         return self._calls.send(
             "GET",
             f"/api/v1/backups/{segment(backup)}/files",
-            {"path": path, "limit": limit, "cursor": cursor},
+            {"path": path, "limit": limit, "cursor": cursor, "check_clear": check_clear},
             None,
             300,
         ).decode(BackupFilesView)
 
-    def download_file(self, backup: str, *, path: str) -> Iterator[bytes]:
+    def download_file(
+        self, backup: str, *, path: str, allow_clear: bool | None = None
+    ) -> Iterator[bytes]:
         """Download a file from a backup, or a directory as a tar archive.
 
-        ``path`` is ``/DISK/FILE-SYSTEM/…``, as a listing has it.
+        ``path`` is ``/DISK/FILE-SYSTEM/…``, as a listing has it. ``allow_clear`` confirms that
+        the data of an encrypted disk is downloaded in clear.
 
         ``GET /api/v1/backups/{backup}/files/content``
         """
@@ -360,4 +365,5 @@ class BackupsResource(Resource):
             path,
             entry,
             self._calls.tenant,
+            allow_clear=allow_clear,
         )

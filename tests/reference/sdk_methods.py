@@ -221,7 +221,7 @@ def _call(
         return "OperationView", f"return self._calls.upload({arguments})"
     if name == "backups.download_file":
         arguments = f"self._calls.transport, {path}, path, entry, self._calls.tenant"
-        return "Iterator[bytes]", f"return read_file({arguments})"
+        return "Iterator[bytes]", f"return read_file({arguments}, allow_clear=allow_clear)"
     if route.streams:
         arguments = f"{path}, {_mapping(query)}, {route.text.partition(';')[0]!r}"
         return "Iterator[bytes]", f"return self._calls.download({arguments})"

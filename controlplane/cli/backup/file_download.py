@@ -16,6 +16,7 @@ from controlplane.cli.core.complete_file import check_free, complete_file
 from controlplane.cli.core.errors import CliError
 from controlplane.cli.core.invocation import Invocation
 from controlplane.cli.core.terminal import Terminal
+from controlplane.cli.exports.clear_data import ALLOWED, send_confirmed
 from sdk.backup_files import read_file
 from sdk.views.backup_files import BackupFilesView
 from shared.backup_files.names import escaped, unescaped
@@ -25,17 +26,31 @@ _CONTROLS = re.compile("[\\x00-\\x08\\x0b\\x0c\\x0e-\\x1f\\x7f-\\x9f]")
 
 
 def download(
-    invocation: Invocation, backup: str, path: str, to: str | None, *, force: bool
+    invocation: Invocation,
+    backup: str,
+    path: str,
+    to: str | None,
+    *,
+    force: bool,
+    allow_clear: bool,
 ) -> None:
     """Write a file or a directory's archive to ``to``. Raises CliError, ClientError, OSError."""
     terminal, file = invocation.terminal, Path(to or ".")
     is_directory = file.is_dir() or (to or "").endswith("/")
     if to != "-" and not is_directory:
         _check_place(file, force=force)  # Before a helper is started.
-    page = fetch_page(invocation, backup, path, 1).decode(BackupFilesView)
+    confirmed: dict[str, object] = {**ALLOWED} if allow_clear else {}
+    page = send_confirmed(
+        invocation,
+        lambda given: fetch_page(invocation, backup, path, 1, check_clear=not given),
+        confirmed,
+    ).decode(BackupFilesView)
     tell_notes(invocation, page)
     route = path_of("backups", backup, "files", "content")
-    with closing(read_file(invocation.transport, route, api_path(path), page.entry)) as pieces:
+    pieces = read_file(
+        invocation.transport, route, api_path(path), page.entry, allow_clear=bool(confirmed)
+    )
+    with closing(pieces):
         if to == "-":
             _print(terminal, pieces)
             return

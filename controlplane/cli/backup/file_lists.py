@@ -45,10 +45,20 @@ def api_path(typed: str) -> str:
 
 
 def fetch_page(
-    invocation: Invocation, backup: str, path: str, limit: int, cursor: str = ""
+    invocation: Invocation,
+    backup: str,
+    path: str,
+    limit: int,
+    cursor: str = "",
+    *,
+    check_clear: bool = False,
 ) -> Response:
     """A file system's first request also waits for the replay of its journal."""
-    query = (*query_of(path=api_path(path), cursor=cursor or None), ("limit", limit))
+    check = "true" if check_clear else None
+    query = (
+        *query_of(path=api_path(path), cursor=cursor or None, check_clear=check),
+        ("limit", limit),
+    )
     return invocation.client.get(path_of("backups", backup, "files"), query, DISKS_IDLE_TIMEOUT_S)
 
 

@@ -8,6 +8,7 @@ import click
 
 from controlplane.cli.core.command_tree import example
 from controlplane.cli.core.invocation import Invocation, SinceOption, output_option, pass_invocation
+from controlplane.cli.exports.clear_data import allow_clear_option
 
 
 @example("List the file systems of a backup", "BACKUP")
@@ -59,12 +60,20 @@ def files(
     help="File or directory to write to; - for stdout.  [default: the last name in PATH]",
 )
 @click.option("--force", is_flag=True, help="Replace FILE if it exists.")
+@allow_clear_option
 @pass_invocation
-def get(invocation: Invocation, backup: str, backup_path: str, to: str | None, force: bool) -> None:
+def get(
+    invocation: Invocation,
+    backup: str,
+    backup_path: str,
+    to: str | None,
+    force: bool,
+    allow_clear: bool,
+) -> None:
     """Download a file from a backup, or a directory as a tar archive.
 
     `backup files` shows the paths. FILE appears only when it is complete; its mode is 0600.
     """
     from controlplane.cli.backup.file_download import download
 
-    download(invocation, backup, backup_path, to, force=force)
+    download(invocation, backup, backup_path, to, force=force, allow_clear=allow_clear)

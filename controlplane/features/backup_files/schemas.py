@@ -13,17 +13,25 @@ FilePath = Annotated[str, Meta(max_length=4096)]
 
 
 class FileContentQuery(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``path`` is ``/DISK/FILE-SYSTEM/…``, as a listing has it."""
+    """``path`` is ``/DISK/FILE-SYSTEM/…``, as a listing has it.
+
+    ``allow_clear`` confirms that the data of an encrypted disk is downloaded in clear.
+    """
 
     path: FilePath
+    allow_clear: bool = False
 
 
 class FileListQuery(Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """``path`` is ``/`` or ``/DISK`` for the file systems, or ``/DISK/FILE-SYSTEM/…``."""
+    """``path`` is ``/`` or ``/DISK`` for the file systems, or ``/DISK/FILE-SYSTEM/…``.
+
+    With ``check_clear``, the listing is refused if a download of ``path`` needs ``allow_clear``.
+    """
 
     path: FilePath = "/"
     limit: Annotated[int, Meta(ge=1, le=1000)] = 100
     cursor: FilePath = ""
+    check_clear: bool = False
 
 
 class FileType(enum.StrEnum):

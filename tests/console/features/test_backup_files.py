@@ -152,6 +152,30 @@ def test_other_backups_tell_a_missing_file_from_a_failure(
     expect(rows).to_have_text([re.compile("2,049 bytes1 Jan 2026")])
 
 
+def test_a_download_from_an_encrypted_disk_waits_for_a_confirmation(
+    sights: ServedWorld, open_page: Open, expected: list[str]
+) -> None:
+    expected += ["422 for GET"]
+    page = open_page(sights, "/backups")
+    helper, dialog = Helper(page), browse(page)
+    helper.answer(entry=entry("a"))
+    page.evaluate(
+        "() => { HTMLAnchorElement.prototype.click = function () { top.to = this.href } }"
+    )
+
+    press(dialog, "Download")
+    route, fault = helper.asked(), {"pointer": "/allow_clear", "message": "confirm that"}
+    assert "check_clear=true" in route.request.url
+    route.fulfill(status=422, json={"code": "validation", "detail": "", "errors": [fault]})
+    expect(dialog.get_by_role("alert")).to_contain_text("a disk is encrypted")
+    assert page.evaluate("() => top.to") is None
+
+    dialog.get_by_label("Download the data of encrypted disks in clear").check()
+    press(dialog, "Download")
+    assert helper.answer(entry=entry("a"))["check_clear"] == "false"
+    page.wait_for_function("() => top.to?.includes('allow_clear=true')")
+
+
 def test_files_need_the_permission_to_export(sights: ServedWorld, open_page: Open) -> None:
     cookie = sights.user_cookie("files-viewer", Role.VIEWER, tenant="default")
     page = open_page(sights, "/backups", cookie=cookie)

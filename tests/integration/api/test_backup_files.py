@@ -13,13 +13,14 @@ import pytest
 
 from agent.simulated import file_helpers
 from agent.simulated.file_helpers import SAMPLES
+from controlplane.cli.core.errors import Exit
 from controlplane.features.backup_files.services import files
 from shared.text.units import MIB
 from standalone.simulated_node import SimulatedNode
 from tests.worlds.api.logins import PASSWORD
 from tests.worlds.api.tenant_world import key_id_of
 from tests.worlds.api.world import new_vm
-from tests.worlds.integration.declared import LIMIT_S, simulated_cluster
+from tests.worlds.integration.declared import LIMIT_S, Team, simulated_cluster
 
 FSTAB, ROUTES = "/root/2/etc/fstab", ("files", "files/content")
 
@@ -245,3 +246,25 @@ def test_revoked_key_ends_its_download(site, slow_file):
     revocation = f"DELETE /api-keys/{key_id_of(rita.headers['authorization'].split()[1])}"
     assert_cut_off(site, rita, "/root/2/slow", lambda: done(site.admin, revocation))
     assert site.read(site.ada, "files", FSTAB).is_success
+
+
+def test_files_of_an_encrypted_vm_need_a_confirmation(site, tmp_path):
+    owner = site.client(site.login["NOVACRON_TOKEN"], **{"X-Novacron-Tenant": "green"})
+    done(site.admin, "POST /tenants", {"name": "green"})
+    team = Team(site.login, tmp_path / "team")
+    team.run("tenant", "key", "create", "green")
+    spec = {"boot": {"kernel": "tiny-kernel"}, "disks": [{"name": "root", "size_gib": 1}]}
+    done(owner, "POST /vms", new_vm(**spec))
+    done(owner, "POST /vms/web-1/actions/backup", {})
+    backup = done(owner, "GET /backups")["items"][0]["id"]
+
+    for route, query in (("files/content", {}), ("files", {"check_clear": True})):
+        refused = owner.get(f"/backups/{backup}/{route}", params={"path": FSTAB, **query})
+        assert refused.status_code == 422
+        assert [fault["code"] for fault in refused.json()["errors"]] == ["leaves_in_clear"]
+    assert done(owner, "GET /operations?kind=backup.browse")["items"] == []
+
+    get = ("--tenant", "green", "backup", "get", backup, FSTAB, "--to", str(tmp_path / "fstab"))
+    assert "--allow-clear" in team.run(*get, status=Exit.ERROR)
+    team.run(*get, "--allow-clear")
+    assert (tmp_path / "fstab").read_bytes() == SAMPLES["2"]["etc/fstab"]

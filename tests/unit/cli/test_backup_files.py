@@ -232,7 +232,7 @@ def test_a_bad_place_is_refused_before_the_download(
 def test_ctrl_c_or_a_race_leaves_no_download(
     cli: Cli, api: FakeApi, here: Path, monkeypatch: pytest.MonkeyPatch, status: int, left: Any
 ) -> None:
-    def disturbed(*_: object) -> Iterator[bytes]:
+    def disturbed(*_: object, allow_clear: bool) -> Iterator[bytes]:
         yield b"new"
         if not left:
             raise KeyboardInterrupt

@@ -7383,10 +7383,11 @@ export interface RestoreJournal {
  * keep the security groups of those that they replace. `groups` gives all NICs other ones, and
  * `unfiltered` none. `link` is the link state of all NICs; by default the backed-up one. Over
  * the same VM, which must be stopped, only `disks` are replaced, by default all. Its current
- * disks are kept as a snapshot until the guest has run for a while. It keeps its present
- * settings and link states, unless `link` is down. As a volume, one `disk` is restored, which is
- * then attached to the VM `attach_to`. Damaged disks are rejected. With `allow_damaged`, they
- * are restored with zeros in place of the lost data. `name`: the name of the new VM or volume.
+ * disks are kept as a snapshot for as long as those of a deleted VM, and until the guest has run
+ * for ten minutes. It keeps its present settings and link states, unless `link` is down. As a
+ * volume, one `disk` is restored, which is then attached to the VM `attach_to`. Damaged disks
+ * are rejected. With `allow_damaged`, they are restored with zeros in place of the lost data.
+ * `name`: the name of the new VM or volume.
  */
 export interface RestoreOrderInput {
   into?: RestoreIntoInput;

@@ -20,7 +20,12 @@ from controlplane.features.backup_files.schemas import (
     FileListQuery,
     FileType,
 )
-from controlplane.features.backup_files.services.helpers import Wanted, ask_helper, find_path
+from controlplane.features.backup_files.services.helpers import (
+    Wanted,
+    ask_helper,
+    check_unencrypted,
+    find_path,
+)
 from controlplane.services.authentication import still_holds
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.schemas.downloads import Attachment
@@ -85,6 +90,8 @@ async def list_files(
     Raises NotFound, PathNotFound, FilesUnreadable, HelperFailed, HelperStarting, StateConflict.
     """
     wanted = await find_path(context, principal, reference, query.path)
+    if query.check_clear:
+        await check_unencrypted(context, wanted, principal.author)
     backup, page = wanted.backup, _Page(wanted.path(), query.limit)
     after, limit = unescaped(query.cursor).decode("latin-1"), query.limit + 1
     answer = Answer(len(backup.disks), entries_max=limit + 1)
@@ -127,12 +134,14 @@ async def download_files(
 ) -> Attachment:
     """Download a file, or a directory as a tar archive. After an error, the response is cut off.
 
-    Raises what ``list_files`` raises.
+    Raises ValidationFailed, and what ``list_files`` raises.
     """
     wanted = await find_path(context, principal, reference, query.path)
     if len(wanted.names) < 2:
         message = "must begin with a disk and a file system, such as /root/2: list / to see them"
         raise ValidationFailed((FieldError("/path", "bad_format", message),))
+    if not query.allow_clear:
+        await check_unencrypted(context, wanted, principal.author)
     name = wanted.names[-1] if len(wanted.names) > 2 else b"-".join(wanted.names)
     top: list[Entry] = []
     pieces = _guarded(context, principal, wanted, _content(context, principal, wanted, name, top))
@@ -147,12 +156,12 @@ async def _guarded(
 ) -> AsyncGenerator[bytes]:
     """Pass a download on within its limits. The zeros of a hole outlast the helper's answer."""
     downloads, loop = context.ports[Downloads], asyncio.get_running_loop()
-    if downloads[wanted.tenant] >= TENANT_DOWNLOADS_MAX:
+    if downloads[wanted.series.tenant] >= TENANT_DOWNLOADS_MAX:
         raise Conflict(
             f"the tenant has {TENANT_DOWNLOADS_MAX} downloads from backups in progress, the "
             "maximum: wait for one to finish"
         )
-    downloads[wanted.tenant] += 1
+    downloads[wanted.series.tenant] += 1
     checked_s = loop.time()
     try:
         while True:
@@ -166,7 +175,7 @@ async def _guarded(
                     raise Forbidden(f"{principal.name} may no longer read files from backups")
             yield piece
     finally:
-        downloads[wanted.tenant] -= 1
+        downloads[wanted.series.tenant] -= 1
         await content.aclose()
 
 

@@ -10,6 +10,7 @@ from collections.abc import AsyncGenerator
 
 from msgspec import Struct
 
+from controlplane.commands.transaction import Author
 from controlplane.features.backup_files.answers import Answer, End, Part, as_text
 from controlplane.features.backup_files.commands import (
     REMEDY,
@@ -25,11 +26,13 @@ from controlplane.features.backup_files.errors import (
     PathNotFound,
 )
 from controlplane.features.backups.commands.backup_index import Source
-from controlplane.features.backups.services.backup_list import find_backup
+from controlplane.features.backups.services.backup_list import find_backup, read_archived
 from controlplane.ports.agent_streams import AgentStream, AgentStreams
 from controlplane.services.context import Context, Principal
+from controlplane.services.dry_run import dry_run
 from controlplane.services.history.operations import any_operation
 from controlplane.services.operation_starts import check_capacity
+from controlplane.services.vm.clear_data import check_clear_allowed
 from shared.backup_files import frames
 from shared.backup_files.names import escaped, unescaped
 from shared.errors import (
@@ -43,7 +46,7 @@ from shared.errors import (
 from shared.messages.browse_orders import AskHelper
 from shared.messages.queries import Query, QueryKind
 from shared.model import Operation
-from shared.records.backups import Backup
+from shared.records.backups import Backup, BackupSeries
 from shared.runtime.codec import pack
 
 log = logging.getLogger(__name__)
@@ -55,10 +58,13 @@ START_WAIT_S = 20.0
 class Wanted(Struct, frozen=True):
     """A path in a backup: its disk, its file system, and the names there."""
 
-    source: Source
-    tenant: str
+    series: BackupSeries
     backup: Backup
     names: tuple[bytes, ...]
+
+    @property
+    def source(self) -> Source:
+        return Source(series=self.series.id, backup=self.backup.id)
 
     def path(self, count: int | None = None) -> str:
         return "/" + "/".join(map(escaped, self.names[:count]))
@@ -71,7 +77,7 @@ async def find_path(context: Context, principal: Principal, reference: str, path
     if not path.startswith("/") or b".." in names or any(0 in name for name in names):
         message = "must be an absolute path without '..' or NUL, such as /root/2/etc/fstab"
         raise ValidationFailed((FieldError("/path", "bad_format", message),))
-    wanted = Wanted(Source(series=series.id, backup=backup.id), series.tenant, backup, names)
+    wanted = Wanted(series, backup, names)
     if names and escaped(names[0]) not in backup.disks:
         disks = ", ".join(f"/{disk}" for disk in backup.disks)
         raise PathNotFound(
@@ -79,6 +85,17 @@ async def find_path(context: Context, principal: Principal, reference: str, path
             "system, which the listing of / shows"
         )
     return wanted
+
+
+async def check_unencrypted(context: Context, wanted: Wanted, by: Author) -> None:
+    """Raise ValidationFailed if a disk of the backup was encrypted, Unavailable if that is unknown.
+
+    Every disk counts: a logical volume or a Btrfs file system may span several.
+    """
+    request = RequestFiles(source=wanted.source, path=wanted.path(), is_download=True, by=by)
+    await dry_run(context, request)  # The record of a bad backup may be unreadable.
+    archived = await read_archived(context, wanted.series, wanted.backup)
+    check_clear_allowed(archived.vm, wanted.backup.disks, is_allowed=False)
 
 
 async def ask_helper(

@@ -19,12 +19,13 @@ from controlplane.features.exports.commands.exports import journal_of
 from controlplane.features.exports.port import VaultDisks
 from controlplane.features.exports.sagas.backup import EXPORTING_BACKUP, offer_of
 from controlplane.features.exports.schemas import ExportOrder, ExportPlan
-from controlplane.features.exports.services.definitions import check_clear_allowed, describe_backup
+from controlplane.features.exports.services.definitions import describe_backup
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.dry_run import dry_run
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import needs
+from controlplane.services.vm.clear_data import check_clear_allowed
 from shared.disk_stream.frames import encode
 from shared.errors import Disconnected, StateConflict
 from shared.messages.vault import VaultJobState

@@ -17,7 +17,6 @@ from controlplane.features.exports.schemas import (
     TemplateCaptureOrder,
 )
 from controlplane.features.exports.services.definitions import (
-    check_clear_allowed,
     disk_faults,
     template_spec,
 )
@@ -28,6 +27,7 @@ from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_any_vm, needs
 from controlplane.services.spec.validation import name_faults
 from controlplane.services.spec.vm_copies import copied_spec, matching_flavor
+from controlplane.services.vm.clear_data import check_clear_allowed
 from shared.derived.vm_properties import settings_hold
 from shared.errors import FieldError, StateConflict, ValidationFailed
 from shared.model import Vm

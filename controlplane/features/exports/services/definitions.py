@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from msgspec import UNSET
 from msgspec.structs import asdict, replace
@@ -25,16 +25,6 @@ def disk_faults(vm: Vm, pointers: Mapping[str, str]) -> Iterator[FieldError]:
         if name not in names:
             message = f"{vm.name!r} has no disk {name!r}: its disks are {', '.join(names)}"
             yield FieldError(pointer, "not_found", message)
-
-
-def check_clear_allowed(vm: Vm, disks: Iterable[str], *, is_allowed: bool) -> None:
-    """Raise ValidationFailed if encrypted data would leave in clear without a confirmation."""
-    if not is_allowed and (names := [disk for disk in disks if vm.disks.key_of(disk)]):
-        message = (
-            f"the data of encrypted disks ({', '.join(names)}) would be written in clear: confirm "
-            "that with --allow-clear"
-        )
-        raise ValidationFailed((FieldError("/allow_clear", "leaves_in_clear", message),))
 
 
 def describe(vm: Vm, selected: Sequence[str]) -> ExportPlan:

@@ -16,7 +16,7 @@ from controlplane.features.exports.commands.exports import (
 from controlplane.features.exports.sagas.export import EXPORTING
 from controlplane.features.exports.schemas import ExportOrder, ExportPlan
 from controlplane.features.exports.services.backups import frames_of_backup
-from controlplane.features.exports.services.definitions import check_clear_allowed, describe
+from controlplane.features.exports.services.definitions import describe
 from controlplane.features.exports.services.readers import ExportReaders, commit, frames_of
 from controlplane.services.authentication import still_holds
 from controlplane.services.context import Context, Permission, Principal
@@ -25,6 +25,7 @@ from controlplane.services.history.operations import find_operation
 from controlplane.services.operation_starts import check_capacity, start_operation
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_any_vm, needs, shown
+from controlplane.services.vm.clear_data import check_clear_allowed
 from shared.disk_stream.frames import MAGIC
 from shared.errors import Forbidden, NotFound, NovacronError, StateConflict
 from shared.journals.exports import ExportJournal

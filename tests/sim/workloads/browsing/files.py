@@ -36,7 +36,8 @@ async def download(
     backup: str, path: str, context: Context, who: Principal, pause_s: float = 0.0
 ) -> bytes:
     """Return a file or an archive; the client takes ``pause_s`` for each piece."""
-    attachment = await download_files(context, who, backup, FileContentQuery(path=path))
+    query = FileContentQuery(path=path, allow_clear=True)
+    attachment = await download_files(context, who, backup, query)
     content = bytearray()
     async with aclosing(attachment.pieces) as pieces:
         async for piece in pieces:

@@ -1,10 +1,10 @@
 /** Browses and downloads the files of a backup. */
 
 import { h, useEffect, useRef, useState } from "../../../vendor/ui.js";
-import { address, read, segment } from "../../core/api.js";
+import { ApiProblem, address, read, segment } from "../../core/api.js";
 import { bytes, counted, fullTime, sentence } from "../../core/format.js";
 import { Button } from "../../parts/button.js";
-import { withValue } from "../../parts/fields.js";
+import { CheckField, errorAt, withValue } from "../../parts/fields.js";
 import { Dialog } from "../../parts/overlay.js";
 import { Band, Empty, Facts } from "../../parts/page.js";
 import { addStyles } from "../../parts/styles.js";
@@ -18,6 +18,7 @@ import { listFiles, ownerOf, useWork } from "./file_requests.js";
 
 await addStyles("style/files.css");
 
+const CLEAR = "Download the data of encrypted disks in clear";
 const TYPES = { file: "file", directory: "directory", symlink: "link", other: "special file" };
 
 /** @param {{first: BackupView, close: () => void}} props */
@@ -25,6 +26,8 @@ export function FilesDialog({ first, close }) {
   const [{ backup, path, visit }, setPlace] = useState({ backup: first, path: "/", visit: 0 });
   const [typed, setTyped] = useState(path);
   const { run, status, clear } = useWork();
+  // Null until a download needs the confirmation.
+  const [allowsClear, setAllowsClear] = useState(/** @type {boolean | null} */ (null));
   const crumbs = useRef(/** @type {HTMLElement | null} */ (null));
   /** @type {Go} */
   const go = (to, other = backup) => {
@@ -36,8 +39,13 @@ export function FilesDialog({ first, close }) {
   // The listing starts the helper again if it has ended. At a hub, the link's id selects the cell.
   const save = (/** @type {string} */ path) =>
     run("Cannot download", async (signal) => {
-      await listFiles(backup, { path, limit: 1 }, signal);
-      const query = { path, tenant: ownerOf(backup) };
+      const check = { path, limit: 1, check_clear: !allowsClear };
+      await listFiles(backup, check, signal).catch((error) => {
+        if (!(error instanceof ApiProblem && errorAt(error, "/allow_clear"))) throw error;
+        setAllowsClear(false);
+        throw new Error(`a disk is encrypted: confirm “${CLEAR}”, and download it again`);
+      });
+      const query = { path, tenant: ownerOf(backup), allow_clear: allowsClear || undefined };
       const href = address(`/backups/${segment(backup.id)}/files/content`, query);
       Object.assign(document.createElement("a"), { href, download: "" }).click();
     });
@@ -63,6 +71,13 @@ export function FilesDialog({ first, close }) {
         opener(name, () => go(`/${names.slice(0, at + 1).join("/")}`)),
       ]),
     ]),
+    allowsClear !== null &&
+      h(CheckField, {
+        label: CLEAR,
+        hint: "The files are not encrypted, and stay readable after the tenant's key is destroyed.",
+        checked: allowsClear,
+        onChange: setAllowsClear,
+      }),
     h(Place, { key: visit, backup, path, go, save }),
   ]);
 }
