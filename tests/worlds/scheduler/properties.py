@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from functools import cache
+
 from hypothesis import strategies as st
 
 from controlplane.scheduler.request import SchedulerSettings
@@ -30,19 +32,22 @@ LABELS = (
 )
 SETTINGS = SchedulerSettings(cpu_overcommit=2.0, memory_reserve_mib=256)
 
+# Hypothesis validates each new strategy, which takes longer than a draw from it.
+_one_of = cache(st.sampled_from)
+
 
 @st.composite
 def nodes(draw: st.DrawFn, name: str = "n0") -> Node:
     options = {
         "cpus": str(draw(st.integers(1, 16))),
-        "memory": str(draw(st.sampled_from((128, 1024, 4096, 16384)))),
-        "networks": draw(st.sampled_from(("", "lan", "lan,wan"))),
-        "labels": draw(st.sampled_from(LABELS)),
-        "taints": draw(st.sampled_from(TAINTS)),
-        "pools": draw(st.sampled_from(POOLS)),
-        "devices": draw(st.sampled_from(("", "gpu:1", "gpu:2", "gpu:4,nic:1", "nic:1"))),
-        "hugepages": draw(st.sampled_from(("", "", "2:256", "2:1024,1024:2"))),
-        "state": draw(st.sampled_from(("ready", "ready", "ready", "silent"))),
+        "memory": str(draw(_one_of((128, 1024, 4096, 16384)))),
+        "networks": draw(_one_of(("", "lan", "lan,wan"))),
+        "labels": draw(_one_of(LABELS)),
+        "taints": draw(_one_of(TAINTS)),
+        "pools": draw(_one_of(POOLS)),
+        "devices": draw(_one_of(("", "gpu:1", "gpu:2", "gpu:4,nic:1", "nic:1"))),
+        "hugepages": draw(_one_of(("", "", "2:256", "2:1024,1024:2"))),
+        "state": draw(_one_of(("ready", "ready", "ready", "silent"))),
     }
     if draw(st.integers(0, 5)) == 0:
         options["cordon"] = "test"
@@ -55,31 +60,31 @@ def nodes(draw: st.DrawFn, name: str = "n0") -> Node:
 def vms(draw: st.DrawFn, name: str = "v0") -> Vm:
     options = {
         "vcpus": str(draw(st.integers(1, 8))),
-        "memory": str(draw(st.sampled_from((64, 512, 2048, 8192)))),
-        "networks": draw(st.sampled_from(("", "", "lan", "wan"))),
-        "labels": draw(st.sampled_from(("", "", "zone:a"))),
-        "tolerate": draw(st.sampled_from(("", "", "gpu", "gpu:yes,old"))),
-        "rules": draw(st.sampled_from(NODE_RULES)),
-        "disks": draw(st.sampled_from(DISKS)),
-        "devices": draw(st.sampled_from(DEVICES)),
-        "hugepages": draw(st.sampled_from(("0", "0", "0", "2", "1024"))),
-        "apart": draw(st.sampled_from(("", *GROUPS, *SKEWS))),
-        "with": draw(st.sampled_from(("", "", *GROUPS))),
+        "memory": str(draw(_one_of((64, 512, 2048, 8192)))),
+        "networks": draw(_one_of(("", "", "lan", "wan"))),
+        "labels": draw(_one_of(("", "", "zone:a"))),
+        "tolerate": draw(_one_of(("", "", "gpu", "gpu:yes,old"))),
+        "rules": draw(_one_of(NODE_RULES)),
+        "disks": draw(_one_of(DISKS)),
+        "devices": draw(_one_of(DEVICES)),
+        "hugepages": draw(_one_of(("0", "0", "0", "2", "1024"))),
+        "apart": draw(_one_of(("", *GROUPS, *SKEWS))),
+        "with": draw(_one_of(("", "", *GROUPS))),
     }
     if draw(st.booleans()):
-        options["policy"] = draw(st.sampled_from(POLICY_NAMES))
+        options["policy"] = draw(_one_of(POLICY_NAMES))
     return make_vm(name, **options)
 
 
 def many_nodes() -> st.SearchStrategy[list[Node]]:
     return st.integers(0, 6).flatmap(
-        lambda count: st.tuples(*(nodes(name=f"n{i}") for i in range(count))).map(list)
+        cache(lambda count: st.tuples(*(nodes(name=f"n{i}") for i in range(count))).map(list))
     )
 
 
 def many_vms() -> st.SearchStrategy[list[Vm]]:
     return st.integers(1, 12).flatmap(
-        lambda count: st.tuples(*(vms(name=f"v{i}") for i in range(count))).map(list)
+        cache(lambda count: st.tuples(*(vms(name=f"v{i}") for i in range(count))).map(list))
     )
 
 
