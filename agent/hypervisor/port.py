@@ -442,6 +442,10 @@ class Hypervisor(Protocol):
         """
         ...
 
+    async def retake_leases(self, name: str, generation: int) -> None:
+        """Pause a running guest for a moment: libvirt acquires leases only when it resumes one."""
+        ...
+
     async def pause_if_resumed(self, name: str, generation: int) -> bool:
         """Pause the domain if libvirt resumed it by itself; check and pause in one call.
 

@@ -38,7 +38,7 @@ from agent.libvirt.definitions.uefi_variables import LibvirtUefiVariables
 from agent.libvirt.disks.backups import LibvirtBackups, end_helper
 from agent.libvirt.disks.direct_copies import LibvirtDirectCopies
 from agent.libvirt.disks.guest_disks import LibvirtDisks
-from agent.libvirt.disks.leases import past_own_leases
+from agent.libvirt.disks.leases import past_own_leases, retake_leases
 from agent.libvirt.disks.restores import LibvirtRestores
 from agent.libvirt.disks.standbys import LibvirtStandbys
 from agent.libvirt.domain_states import DomainStates
@@ -515,6 +515,10 @@ class LibvirtDriver:
 
     async def figures(self, name: str) -> MigrationFigures | None:
         return self._figures.get(name)
+
+    async def retake_leases(self, name: str, generation: int) -> None:
+        await check_responding(self._link, self._pools, name)
+        await self._act(name, generation, retake_leases)
 
     async def pause_if_resumed(self, name: str, generation: int) -> bool:
         return await self._link.act(

@@ -292,12 +292,22 @@ class Migrations:
     async def _needs_no_resume(self, desired: Desired) -> bool:
         """Return whether libvirt must be kept from resuming the guest here: RBD has no lock.
 
-        A guest whose other disks have leases would lose those.
+        The lease of a disk in a shared directory does that too, and the pause would drop it.
         """
-        in_ceph = [self._hypervisor.pools.is_ceph(disk.pool) for disk in desired.spec.disks]
-        if not any(in_ceph) or arrives_paused(desired.spec):
+        pools, used = self._hypervisor.pools, {disk.pool for disk in desired.spec.disks}
+        directories = {pool for pool in used if not pools.is_ceph(pool)}
+        if directories == used or arrives_paused(desired.spec):
             return False
-        return all(in_ceph) or not (await self._hypervisor.facts()).disk_leases
+        return not (directories & pools.shared and await self._has_leases(desired))
+
+    async def _has_leases(self, desired: Desired) -> bool:
+        in_ceph = (self._hypervisor.pools.is_ceph(disk.pool) for disk in desired.spec.disks)
+        return not all(in_ceph) and (await self._hypervisor.facts()).disk_leases
+
+    async def _lacks_leases(self, desired: Desired, order: MigrationOrder) -> bool:
+        """Return whether ``no_resume`` may have left the guest running without its leases."""
+        is_begun = self._outgoing(desired, order) is not None
+        return is_begun and await self._needs_no_resume(desired) and await self._has_leases(desired)
 
     async def _copies_top_files(
         self, desired: Desired, order: MigrationOrder, target: MigrationTarget
@@ -388,6 +398,10 @@ class Migrations:
             await self._abort_transfer(desired, order)
             return await self._report(desired, order)
         paused = end.state in (EndState.HELD, EndState.AWAY)
+        if end.state is EndState.RUNNING and await self._lacks_leases(desired, order):
+            # If the agent dies with the guest paused, this stage is repeated.
+            self._fence.check(desired.term, desired.vm_id, desired.revision)
+            await self._hypervisor.retake_leases(desired.domain_name, order.source_generation)
         if paused and desired.intent is Intent.RUN:
             self._fence.check(desired.term, desired.vm_id, desired.revision)
             log.info("%s: resumed here, where it stays", desired.name)

@@ -425,6 +425,9 @@ class SimulatedDriver:
     async def figures(self, name: str) -> MigrationFigures | None:
         return await self._call("figures", name, lambda: self._state.figures.get(name))
 
+    async def retake_leases(self, name: str, generation: int) -> None:
+        await self._act("resume", name, generation, active)  # Simulated leases are never dropped.
+
     async def pause_if_resumed(self, name: str, generation: int) -> bool:
         def read() -> bool:
             domain = self._state.domains.get(name)

@@ -61,6 +61,13 @@ def _write_leases(domain: libvirt.virDomain, generation: str, paths: Iterable[st
     write_note(domain, _PREFIX, _NAMESPACE, etree.tostring(note, encoding="unicode"))
 
 
+def retake_leases(domain: libvirt.virDomain) -> None:
+    """Give a guest that QEMU was told to run its leases back."""
+    if domain.state()[0] == libvirt.VIR_DOMAIN_RUNNING:
+        domain.suspend()
+        past_own_leases(libvirt.virDomain.resume)(domain)
+
+
 def past_own_leases(resume: DomainAct) -> DomainAct:
     """Return an action that resumes a guest also if it holds leases already."""
 

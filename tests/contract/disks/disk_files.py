@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import subprocess
 import tempfile
 from pathlib import Path
@@ -39,3 +40,16 @@ def rbd_copy(volume: str, directory: Path) -> Path:
     subprocess.run([*command, "check", "-q", "-f", "qcow2", name], check=True)
     subprocess.run([*command, "convert", "-f", "qcow2", "-O", "qcow2", name, copy], check=True)
     return copy
+
+
+# virtlockd locks a file's first byte, and QEMU others.
+LEASE_BYTES = 1
+
+
+def is_leased(path: Path) -> bool:
+    with path.open("r+b") as file:
+        try:
+            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, LEASE_BYTES)
+        except BlockingIOError:
+            return True
+    return False

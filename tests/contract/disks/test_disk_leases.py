@@ -17,7 +17,7 @@ from shared.errors import DiskLocked
 from shared.model import BootSpec, DiskSpec, ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.text.units import GIB
-from tests.contract.disks.disk_files import shows_the_same
+from tests.contract.disks.disk_files import LEASE_BYTES, is_leased, shows_the_same
 from tests.contract.disks.exported_disk import Exported
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
@@ -35,8 +35,6 @@ from tests.worlds.contract.hypervisor import NAME, definition, power_of, remove_
 pytestmark = [pytest.mark.libvirt, pytest.mark.both_debians]
 
 DISKS = ("root", "logs", "spool")
-# virtlockd locks a file's first byte, and QEMU others.
-_LEASE_BYTES = 1
 
 
 @pytest.fixture(scope="module")
@@ -56,15 +54,6 @@ async def driver(libvirtd: LibvirtProcess) -> AsyncIterator[LibvirtDriver]:
         await made.start(NAME, 1)
         yield made
         await remove_all(made)
-
-
-def is_leased(path: Path) -> bool:
-    with path.open("r+b") as file:
-        try:
-            fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, _LEASE_BYTES)
-        except BlockingIOError:
-            return True
-    return False
 
 
 async def assert_resumes_with_all_leases(driver: LibvirtDriver, libvirtd: LibvirtProcess) -> None:
@@ -149,7 +138,7 @@ async def test_lease_of_another_node_keeps_a_guest_paused(
 ) -> None:
     await driver.pause(NAME, 1)
     with (libvirtd.pool_dir / ROOT).open("r+b") as file:
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, _LEASE_BYTES)
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, LEASE_BYTES)
         with pytest.raises(DiskLocked):
             await driver.resume(NAME, 1)
         assert await power_of(driver) is ObservedPower.PAUSED
@@ -165,7 +154,7 @@ async def test_own_new_lease_does_not_let_a_guest_run_against_that_of_another_no
     await driver.pause(NAME, 1)
     await driver.disks.attach(NAME, 1, DATA)
     with (libvirtd.pool_dir / ROOT).open("r+b") as file:
-        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, _LEASE_BYTES)
+        fcntl.lockf(file, fcntl.LOCK_EX | fcntl.LOCK_NB, LEASE_BYTES)
         with pytest.raises(DiskLocked):
             await driver.resume(NAME, 1)
     assert "cont" not in asked

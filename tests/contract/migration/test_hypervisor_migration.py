@@ -22,6 +22,7 @@ from shared.messages.queries import DestinationQuestion
 from shared.model import DiskSpec, NicSpec, ObservedPower
 from shared.parts.spec_parts import Watchdog
 from shared.parts.virtualization import EMULATION
+from tests.contract.disks.disk_files import is_leased
 from tests.contract.hypervisor_worlds import STORAGE_WORLDS
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_pair
 from tests.contract.migration.migration_worlds import (
@@ -443,6 +444,29 @@ async def test_no_resume_lets_the_guest_run_until_the_switchover(world: Migratio
         await source.migrate(NAME, 1, replace(order, uri=f"none{order.uri}", no_resume=True))
     world.break_relay()
     assert await source.migration_end(NAME) == MigrationEnd(generation=1, state=EndState.RUNNING)
+
+
+@pytest.mark.parametrize(
+    "world", [pytest.param("libvirt", marks=pytest.mark.libvirt)], indirect=True
+)
+async def test_a_local_disk_has_its_lease_again_after_no_resume(
+    world: MigrationWorld, pair: tuple[LibvirtProcess, LibvirtProcess]
+) -> None:
+    source, destination = world.one.driver, world.two.driver
+    wanted, root = definition(disks=(ROOT,)), volume_name(NAME, "root")
+    await source.ensure_volume("default", root, 1)
+    await run_guest(source, wanted)
+    with pytest.raises(HypervisorError):  # The destination lacks the file.
+        await (await set_out(world, wanted, no_resume=True))
+    assert not is_leased(pair[0].pool_dir / root)
+    await source.retake_leases(NAME, 1)
+    assert is_leased(pair[0].pool_dir / root)
+    assert await state_of(source) is EndState.RUNNING
+
+    await destination.ensure_volume("default", root, 1)
+    await (await set_out(world, wanted, copied=("root",), no_resume=True))
+    assert await state_of(destination) is EndState.RUNNING
+    assert is_leased(pair[1].pool_dir / root)
 
 
 async def test_a_source_that_never_hears_of_the_switch_stays_away(world: MigrationWorld) -> None:

@@ -416,6 +416,9 @@ class ProcessHypervisor:
     async def figures(self, name: str) -> MigrationFigures | None:
         return await self._calls.quick(lambda driver: driver.figures(name))
 
+    async def retake_leases(self, name: str, generation: int) -> None:
+        await self._calls.act(lambda driver: driver.retake_leases(name, generation))
+
     async def pause_if_resumed(self, name: str, generation: int) -> bool:
         return await self._calls.quick(lambda driver: driver.pause_if_resumed(name, generation))
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -33,6 +34,7 @@ from shared.model import (
 from shared.parts.spec_parts import MigrationSpec
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.components.ceph import CEPH_POOL, add_ceph_pool
+from tests.sim.components.node import SHARED_POOL
 
 LOCAL = (DiskSpec(name="root", size_gib=1),)
 IN_CEPH = (DiskSpec(name="data", size_gib=1, pool=CEPH_POOL),)
@@ -307,10 +309,13 @@ async def start_in_ceph(bench: Bench, disks: tuple[DiskSpec, ...] = IN_CEPH) -> 
     return await ends_of(bench)
 
 
+@pytest.mark.parametrize("disks", [IN_CEPH, LOCAL + IN_CEPH], ids=["ceph", "mixed"])
 @pytest.mark.parametrize("has_arrived", [True, False])
-def test_a_guest_in_ceph_never_runs_twice_without_agents_and_leader(has_arrived: bool) -> None:
+def test_a_guest_in_ceph_never_runs_twice_without_agents_and_leader(
+    has_arrived: bool, disks: tuple[DiskSpec, ...]
+) -> None:
     async def story(bench: Bench) -> None:
-        home, away = await start_in_ceph(bench)
+        home, away = await start_in_ceph(bench, disks)
         nodes, (replica,) = bench.cluster.nodes.values(), bench.cluster.replicas.values()
         source = guest(bench, home, vm_of(bench))
         operation = await bench.migrate()
@@ -340,15 +345,25 @@ def test_a_guest_in_ceph_never_runs_twice_without_agents_and_leader(has_arrived:
 
 
 @pytest.mark.parametrize("disk_leases", [True, False])
-def test_a_guest_partly_in_ceph_keeps_its_leases(disk_leases: bool) -> None:
+@pytest.mark.parametrize("pool", ["default", SHARED_POOL])
+def test_a_guest_partly_in_ceph_is_guarded_and_keeps_its_leases(
+    pool: str, disk_leases: bool
+) -> None:
     async def story(bench: Bench) -> None:
-        home, _ = await start_in_ceph(bench, LOCAL + IN_CEPH)
-        state = bench.cluster.nodes[home].state
-        state.facts = replace(state.facts, disk_leases=disk_leases)
-        await bench.migrate()
-        source = guest(bench, home, vm_of(bench))
+        home, _ = await start_in_ceph(bench, (replace(LOCAL[0], pool=pool), *IN_CEPH))
+        node = bench.cluster.nodes[home]
+        node.state.facts = replace(node.state.facts, disk_leases=disk_leases)
+        operation = await bench.migrate()
+        source, driver = guest(bench, home, vm_of(bench)), node.libvirtd._driver
         await bench.until(lambda: source.migration is not None, look_s=0.01)
         assert isinstance(source.migration, SimulatedMigration)
-        assert source.migration._outgoing.no_resume is not disk_leases
+        has_shared_lease = disk_leases and pool == SHARED_POOL
+        assert source.migration._outgoing.no_resume is not has_shared_lease
+        with patch.object(driver, "retake_leases", wraps=driver.retake_leases) as takes_leases:
+            for relay in bench.cluster.fabric.relays.values():
+                relay.end()
+            assert (await bench.ended(operation)).state is OperationState.FAILED
+        assert takes_leases.call_count == (disk_leases and not has_shared_lease)
+        assert source.power is ObservedPower.RUNNING
 
     run(story)
