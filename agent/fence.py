@@ -59,10 +59,11 @@ class Boot(Struct, frozen=True, kw_only=True):
 
 
 class TermSeen(Struct, frozen=True, tag="term"):
-    """``boots`` replace the known ones. 0.7 would refuse a new kind of record for them."""
+    """The other fields replace the known values. 0.7 would refuse a new kind of record."""
 
     term: Term
     boots: tuple[Boot, ...] = ()
+    updating_boot: str | None = None
 
 
 class OutgoingMigration(Struct, frozen=True, kw_only=True):
@@ -211,6 +212,7 @@ class Fence:
         self.term = Term(0, 0)
         self.earlier_epoch = 0  # the one before that of the term
         self.boots: tuple[Boot, ...] = ()
+        self.updating_boot = ""
         self.cluster_marks: ClusterMarks | None = None
         # By id, the least recently changed first.
         self.deletions: dict[str, DeletionMark] = {}
@@ -236,6 +238,11 @@ class Fence:
             if len(boots) >= BOOTS_MAX:
                 boots.remove(next((other for other in boots if not other.had_session), boots[0]))
             await self._write(TermSeen(self.term, (*boots, boot)))
+
+    async def record_update(self, boot_id: str) -> None:
+        """Persist that an update may run until this boot ends; empty once the node is returned."""
+        async with self._writing:
+            await self._write(TermSeen(self.term, updating_boot=boot_id))
 
     async def accept_revision(self, term: Term, vm_id: str, revision: int) -> None:
         """Persist a VM's revision before it is acted on. Raises StaleTerm, StaleRevision."""
@@ -503,7 +510,7 @@ class Fence:
 
     def _all_records(self, marks: ClusterMarks | None) -> list[FenceRecord]:
         earlier = [TermSeen(Term(self.earlier_epoch, 0))] if self.earlier_epoch else []
-        records: list[FenceRecord] = [*earlier, TermSeen(self.term, self.boots)]
+        records: list[FenceRecord] = [*earlier, TermSeen(self.term, self.boots, self.updating_boot)]
         records += (*filter(None, [marks]), *self._vms.values())
         return [*records, *self._fetches.values(), *self.deletions.values()]
 
@@ -526,6 +533,8 @@ class Fence:
                 self.earlier_epoch = self.term.epoch
             self.term = max(self.term, record.term)
             self.boots = record.boots or self.boots
+            if record.updating_boot is not None:
+                self.updating_boot = record.updating_boot
         elif isinstance(record, VmForgotten):
             self._vms.pop(record.vm_id, None)
         elif isinstance(record, DeletionMark):

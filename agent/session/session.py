@@ -521,9 +521,14 @@ class Session:
             return pack(await self._hypervisor.ksm())
         if query.kind is QueryKind.SURVEY:
             survey = await self._reconciler.report_domains()
+            survey = replace(survey, is_updating=self._fence.updating_boot == self._node.boot_id)
             if (marks := self._fence.cluster_marks) is not None:
                 survey = replace(survey, marks=(marks.term, marks.number))
             return pack(replace(survey, record_copies=self._copies.stamps if self._copies else {}))
+        if query.kind is QueryKind.UPDATE:
+            is_updating = unpack(query.payload, bool)
+            await self._fence.record_update(self._node.boot_id if is_updating else "")
+            return b""
         if query.kind is QueryKind.MARKS:
             if query.payload:
                 await self._fence.record_cluster_marks(unpack(query.payload, ClusterMarks))

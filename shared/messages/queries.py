@@ -38,6 +38,7 @@ class QueryKind(OpenEnum):
     WATCHDOG = "watchdog"  # JSON for and from ``novacron_watchdog``; the same
     BROWSE = "browse"  # an order of ``shared/messages/browse_orders.py``; the same
     MIGRATION_PATH = "migration_path"  # a ``PathQuestion``; the same
+    UPDATE = "update"  # a bool to keep for ``Survey.is_updating``; the same
     UNKNOWN = "unknown"
 
 
@@ -195,6 +196,7 @@ class Survey(Struct, frozen=True, kw_only=True):
 
     ``others`` are those that NovaCron has not made, or has released; agents of 0.4 do not tell.
     ``record_copies`` is as in ``Hello``. ``marks`` identifies its ``ClusterMarks``, if it has any.
+    ``is_updating``: a rolling update has released the node in this boot, and has not returned it.
     """
 
     boot_id: str
@@ -203,6 +205,7 @@ class Survey(Struct, frozen=True, kw_only=True):
     others: tuple[OtherDomain, ...] = ()
     record_copies: dict[str, bytes] = {}
     marks: tuple[Term, int] | None = None
+    is_updating: bool = False
 
 
 class FilesToDelete(Struct, frozen=True, kw_only=True):

@@ -5,6 +5,7 @@ The core needs these for cordons and restores; ``features/maintenance`` decides 
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from typing import Any
 
 from msgspec.structs import replace
@@ -63,6 +64,14 @@ def put_mark(transaction: Transaction, node_id: str, **changes: Any) -> None:
     mark = replace(mark, detail=mark.detail[:DETAIL_CHARS_MAX])
     if mark != node.maintenance:
         transaction.put(replace(node, maintenance=mark, updated_at=transaction.now))
+
+
+def run_number(run: MaintenanceRun) -> int:
+    return int(run.name.rpartition("-")[2])
+
+
+def next_run_name(runs: Iterable[MaintenanceRun]) -> str:
+    return f"roll-{max(map(run_number, runs), default=0) + 1}"
 
 
 def put_run(transaction: Transaction, run_id: str, **changes: Any) -> None:

@@ -17,6 +17,7 @@ from controlplane.cluster_backup.record_copies import copy_query, open_copy
 from controlplane.commands.cluster.found_deletions import newest_copy
 from controlplane.commands.cluster.found_filters import has_unfiltered_nic
 from controlplane.commands.cluster.found_snapshots import is_newer
+from controlplane.commands.cluster.found_update import RecordFoundUpdate
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import (
     EndRecovery,
@@ -37,6 +38,7 @@ from controlplane.commands.vm.recovered_nics import is_not_found
 from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
     all_files,
     attempt_generation,
@@ -194,7 +196,12 @@ class Recover:
         await self._record_node_reports(cluster, answered | late)
 
     async def _record_marks(self, surveys: Surveys) -> None:
-        """Take the marks of all nodes' lists, and the newest of each VM. Raises NovacronError."""
+        """Take the marks of updates, and each VM's newest of all lists. Raises NovacronError."""
+        for node_id, survey in surveys.items():
+            is_empty = not any(seen.power in RUNNING_POWERS for seen in survey.domains)
+            if survey.is_updating and is_empty:
+                found = RecordFoundUpdate(node_id=node_id, boot_id=survey.boot_id, by=self._by)
+                await self._term.applier.submit(found)
         holders = {survey.marks: node_id for node_id, survey in surveys.items() if survey.marks}
         marks: dict[str, Counterpart] = {}
         for _, node_id in sorted(holders.items()):

@@ -11,15 +11,16 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from agent.fence import Fence
 from controlplane.commands.node.maintenance import UNVERIFIED
 from controlplane.features.maintenance.commands.runs import is_in_doubt
 from controlplane.features.maintenance.steps import STEP_DOWNS_MAX
 from controlplane.services.node.nodes import remove_node
-from shared.errors import StateConflict
+from shared.errors import HypervisorUnavailable, StateConflict
 from shared.model import Power
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.parts.machines import MachineIdentity
-from shared.records.maintenance import LEASE_S, NodeOutcome, RunState
+from shared.records.maintenance import LEASE_S, NodeOutcome, RunOptions, RunState
 from tests.sim.bench import ADMIN
 from tests.sim.components.etcd_link import EtcdLink
 from tests.sim.components.node import SimNode
@@ -369,13 +370,13 @@ def restore(backed_up: UpdateStage | None, lost: UpdateStage | None, reboots: bo
         if lost is not backed_up or lost is None:
             await (bench.ends() if lost is None else reach(bench, lost))
         generation = bench.vm("local").status.generation
-        is_unguarded = backed_up not in STAGES[STAGES.index(UpdateStage.STOPPING) :]
         await bench.disaster.lose_etcd()
-        if is_unguarded:  # Such a backup cannot know of the command: see decision 98.
-            await asyncio.sleep(LEASE_S)
         await bench.disaster.restore(backup)
         bench.disaster.start_replicas()
         await bench.disaster.until_recovered()
+        if backed_up is None and lost is UpdateStage.UPDATING:  # It waits for a boot in vain.
+            assert bench.runner("local") is None
+            await asyncio.sleep(RunOptions().healthy_within_s)
         await (bench.settled() if backed_up is None else bench.ends(RunState.STOPPED))
         await asyncio.sleep(LIMIT_S)
         assert bench.terminal.has_lost
@@ -400,6 +401,46 @@ def test_restore_tells_a_hold_from_a_shutdown_on_a_node_that_has_not_rebooted(
     backed_up: UpdateStage | None,
 ) -> None:
     restore(backed_up, UpdateStage.UPDATING, reboots=False)
+
+
+@pytest.mark.parametrize("backed_up", [None, UpdateStage.CHECKING, UpdateStage.READY])
+def test_restore_of_an_older_backup_starts_nothing_before_the_reboot(
+    backed_up: UpdateStage | None,
+) -> None:
+    async def story(bench: RollBench) -> None:
+        bench.updates.script = lambda _: Script.NEVER
+        backup, node = await bench.disaster.back_up(), bench.cluster.nodes[ONE]
+        await bench.roll(ONE, has_check=True)
+        if backed_up is not None:
+            await reach(bench, backed_up)
+            backup = await bench.disaster.back_up()
+        await bench.sees(lambda: bench.updates.begun)
+        bench.updates.reboot(node, 2 * LEASE_S)  # What ssh has started goes on.
+        node.crash_agent()
+        node.start_agent()
+        await bench.disaster.lose_etcd()
+        await bench.disaster.restore(backup)
+        bench.disaster.start_replicas()
+        await bench.disaster.until_recovered()
+        await asyncio.sleep(5)
+        assert bench.updates.is_busy(ONE)
+        assert bench.runner("local") is None
+        await asyncio.sleep(4 * LEASE_S)
+        assert (bench.runner("local"), bench.node().maintenance) == (ONE, None)
+        assert (bench.node().cordon_reason, bench.node().hands_off) == (UNVERIFIED, False)
+
+    play(story)
+
+
+def test_node_that_cannot_record_its_update_is_not_updated() -> None:
+    async def story(bench: RollBench) -> None:
+        with patch.object(Fence, "record_update", side_effect=HypervisorUnavailable("disk full")):
+            await bench.roll(ONE)
+            await bench.ends(RunState.STOPPED)
+        await bench.settled()
+        assert (bench.updates.begun, bench.runner("local")) == ([], ONE)
+
+    play(story)
 
 
 def deaf_guest(bench: RollBench):

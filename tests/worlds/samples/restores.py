@@ -26,6 +26,7 @@ from tests.worlds.samples.vm import PORT, TERM, VM
 from tests.worlds.samples.vm_groups import VM_GROUP
 
 SURVEY = queries.Survey(
+    is_updating=True,
     boot_id="boot-1",
     epoch=2,
     domains=(

@@ -10,9 +10,11 @@ from msgspec.structs import replace
 from controlplane.commands.node.maintenance import (
     UNVERIFIED,
     interrupted,
+    next_run_name,
     put_mark,
     put_outcome,
     put_run,
+    run_number,
 )
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.transaction import Author, Transaction
@@ -76,12 +78,12 @@ class StartRun(Struct, frozen=True, kw_only=True, tag="start_maintenance_run"):
         require_level(transaction, REVIEW_LEVEL, "a rolling update")
         if why := reason_against_run(transaction):
             raise StateConflict(why)
-        earlier = sorted(transaction.all_of(MaintenanceRun), key=_number)
+        earlier = sorted(transaction.all_of(MaintenanceRun), key=run_number)
         for old in earlier[: 1 - RUNS_KEPT]:
             transaction.delete(MaintenanceRun, old.id)
         run = MaintenanceRun(
             id=transaction.new_id("maintenance-run"),
-            name=f"roll-{_number(earlier[-1]) + 1 if earlier else 1}",
+            name=next_run_name(earlier),
             created_at=transaction.now,
             updated_at=transaction.now,
             by=self.by.principal,
@@ -94,10 +96,6 @@ class StartRun(Struct, frozen=True, kw_only=True, tag="start_maintenance_run"):
         transaction.audit("maintenance_run.create", run.id, self.by)
         transaction.event("maintenance_run.created", run.id, self.by, name=run.name)
         return run.id
-
-
-def _number(run: MaintenanceRun) -> int:
-    return int(run.name.rpartition("-")[2])
 
 
 def stop_run(transaction: Transaction, run_id: str, reason: str) -> None:

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 
 from controlplane.commands.node.maintenance import DETAIL_CHARS_MAX
 from controlplane.commands.record_view import RecordView
-from controlplane.commands.restored import is_recovering
+from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.sagas import CancelOperation
 from controlplane.commands.transaction import Command
 from controlplane.features.maintenance import health
@@ -22,11 +22,13 @@ from controlplane.reconcilers.term_parts import TermParts
 from controlplane.sagas.drain import DRAINING
 from controlplane.store.port import Store
 from shared.derived.maintenance import is_shut_down
-from shared.errors import NotFound, StateConflict
+from shared.errors import NotFound, NovacronError, StateConflict
+from shared.messages.queries import Query, QueryKind
 from shared.model import Node
 from shared.parts.cluster.maintenance import NodeMaintenance, UpdateStage
 from shared.records.coordination import Replica
 from shared.records.maintenance import LEASE_S, MaintenanceRun, NodeOutcome, RunState
+from shared.runtime.codec import pack
 
 log = logging.getLogger(__name__)
 
@@ -142,15 +144,32 @@ class AdvanceRuns:
         if run is None or node is None or (mark := node.maintenance) is None:
             await self._submit(SkipNode(run_id=run_id, node_id=node_id, why="it was removed"))
             return
+        if must_tell(self._state.cluster(), node) and self._facts.is_connected(node):
+            return  # Its VMs' records are still those of a restored backup.
         machine, fates = await self._facts.machine(node), await self._facts.fates(run, node, mark)
         # Both have waited. Each command is refused if the mark has changed meanwhile.
         run = self._state.find(MaintenanceRun, run_id) or run
         node = self._state.find(Node, node_id) or node
-        act, why = next_step(self._facts.gather(run, node, mark, machine, fates))
+        act, why = next_step(facts := self._facts.gather(run, node, mark, machine, fates))
+        if act is Act.RELEASE and (fault := await self._tell(node, is_updating=True)):
+            act = Act.STOP_RUN if facts.is_overdue else Act.WAIT
+            why = f"it cannot record that its update begins: {fault}"
         if act is Act.EVACUATE:
             await self._submit(_evacuation(node, mark, fates))
         elif act is not Act.WAIT or why[:DETAIL_CHARS_MAX] != mark.detail:
             await self._submit(self._command(node, mark, act, why[:DETAIL_CHARS_MAX]))
+        if mark.is_evacuated and not (self._state.find(Node, node_id) or node).maintenance:
+            await self._tell(node, is_updating=False)  # If this fails, a restore waits in vain.
+
+    async def _tell(self, node: Node, *, is_updating: bool) -> str:
+        """Have a node persist its state for a restored leader. Return why it could not."""
+        query_id, kind, payload = self._term.ids.new("query"), QueryKind.UPDATE, pack(is_updating)
+        query = Query(id=query_id, kind=kind, vm_id="", domain_name="", payload=payload)
+        try:
+            await self._term.sessions.ask(node.id, query)
+        except NovacronError as error:
+            return str(error)
+        return ""
 
     def _command(self, node: Node, mark: NodeMaintenance, act: Act, why: str) -> Command[object]:
         if act in _PLAIN:
