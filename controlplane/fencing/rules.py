@@ -65,10 +65,18 @@ class ReplicaPlace(Struct, frozen=True):
 
 
 class MemberPlace(Struct, frozen=True):
-    """A member of etcd by its address; ``answers``: the leader has reached it just before."""
+    """A member of etcd by its address; ``answers``: the leader has reached it just before.
+
+    ``resolved`` are the IP addresses of a DNS name; None if they are unknown.
+    """
 
     address: str
     answers: bool
+    resolved: tuple[str, ...] | None = ()
+
+    @property
+    def addresses(self) -> tuple[str, ...]:
+        return (self.address, *(self.resolved or ()))
 
 
 class MachineFacts(Struct, frozen=True, kw_only=True):
@@ -89,7 +97,7 @@ class MachineFacts(Struct, frozen=True, kw_only=True):
 
     def hosts(self, member: MemberPlace) -> bool:
         own = (self.address, *self.other_addresses)
-        return any(same_machine(member.address, address) for address in own)
+        return any(same_machine(used, address) for used in member.addresses for address in own)
 
     def runs(self, replica: ReplicaPlace) -> bool:
         return (
@@ -145,7 +153,8 @@ def other_addresses(
     An address that another running node reports too identifies no machine: every node has that of
     libvirt's default network, and an unreachable node still lists one that has moved since.
     """
-    used = (*(member.address for member in members), *(one.own_address for one in replicas))
+    used = [address for member in members for address in member.addresses]
+    used += [replica.own_address for replica in replicas]
     found = {_plain(address).strip("[]") for address in used}.intersection(_reported(node))
     for other in nodes:
         if not found:
@@ -293,9 +302,15 @@ def _so_it_lives(node: str) -> str:
 def _quorum(facts: MachineFacts) -> str:
     """Guard a machine with a member that only the other members may still reach."""
     others = [member for member in facts.members if not facts.hosts(member)]
-    if len(others) == len(facts.members):
-        return ""
     answering = sum(each.answers for each in others)
+    if len(others) == len(facts.members):
+        unknown = [each.address for each in others if each.answers and each.resolved is None]
+        if not unknown or answering - 1 > len(others) // 2:
+            return ""
+        return (
+            f"the name of the etcd member {unknown[0]} cannot be resolved: if it runs on this "
+            "machine, etcd would lose quorum. Repair DNS, or use IP addresses in etcd's endpoints"
+        )
     if answering > len(facts.members) // 2:
         return ""
     return (

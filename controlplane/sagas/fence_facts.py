@@ -188,7 +188,7 @@ async def _machine_facts(context: StepContext, node: Node) -> MachineFacts:
     await fencing.store.get(keys.COMMIT_MARKER)
     store_s = loop.time() - began_s
     listed = await fencing.store.members()
-    members = tuple(member_place(m.endpoint, m.reachable) for m in listed if m.endpoint)
+    members = tuple(member_place(m.endpoint, m.reachable, m.resolved) for m in listed if m.endpoint)
     facts = machine_of(context.state, node, members, tuple(map(replica_place, fencing.replicas())))
     return replace(facts, leader_boot_id=fencing.boot_id, store_s=store_s)
 
@@ -212,8 +212,8 @@ def machine_of(
     )
 
 
-def member_place(endpoint: str, answers: bool) -> MemberPlace:
-    return MemberPlace(urlsplit(endpoint).hostname or endpoint, answers)
+def member_place(endpoint: str, answers: bool, resolved: tuple[str, ...] | None) -> MemberPlace:
+    return MemberPlace(urlsplit(endpoint).hostname or endpoint, answers, resolved)
 
 
 def replica_place(replica: Replica) -> ReplicaPlace:

@@ -18,6 +18,7 @@ from msgspec import structs
 from controlplane.store import etcd_watch, keys
 from controlplane.store.etcd_grpc import EtcdTls, GrpcMember
 from controlplane.store.etcd_members import Effect, Limits, Members
+from controlplane.store.etcd_names import EndpointNames
 from controlplane.store.etcd_rpc import (
     CORRUPT,
     NO_SPACE,
@@ -79,7 +80,7 @@ def connect(endpoints: Sequence[str], tls: EtcdTls | None, factor: int = 1) -> E
     """
     members = [GrpcMember(endpoint, tls) for endpoint in endpoints]
     limits = Limits(*(limit_s * factor for limit_s in structs.astuple(Limits())))
-    return EtcdStore(members, random.Random(), limits)
+    return EtcdStore(members, random.Random(), limits, names=EndpointNames())
 
 
 class EtcdStore:
@@ -91,7 +92,9 @@ class EtcdStore:
         rng: random.Random,
         limits: Limits | None = None,
         page_keys: int = PAGE_KEYS,
+        names: EndpointNames | None = None,
     ) -> None:
+        self._names = names
         self._limits = limits or Limits()
         self._members = Members(members, self._limits, rng)
         self._rng = rng
@@ -319,6 +322,14 @@ class EtcdStore:
         return {}
 
     async def _status(self, member: MemberRpc) -> MemberStatus:
+        if self._names is None:
+            return await self._ask_status(member)
+        status, resolved = await asyncio.gather(
+            self._ask_status(member), self._names.resolve(member.endpoint)
+        )
+        return structs.replace(status, resolved=resolved)
+
+    async def _ask_status(self, member: MemberRpc) -> MemberStatus:
         try:
             status = await member.status(self._limits.attempt_s)
             self._members.verify_cluster(member, status.header)

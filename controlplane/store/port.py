@@ -113,7 +113,8 @@ class Room(enum.StrEnum):
 class MemberStatus(Struct, frozen=True):
     """Status of one member; without an endpoint only its alarm is known.
 
-    Such a member is away, or not in this replica's configuration.
+    Such a member is away, or not in this replica's configuration. ``resolved`` are the IP addresses
+    of an endpoint's DNS name; None if no lookup has succeeded yet.
     """
 
     endpoint: str
@@ -128,6 +129,7 @@ class MemberStatus(Struct, frozen=True):
     raft_term: int = 0
     alarms: tuple[str, ...] = ()
     problem: str = ""
+    resolved: tuple[str, ...] | None = ()
 
 
 class Store(Protocol):

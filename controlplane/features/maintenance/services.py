@@ -128,7 +128,7 @@ async def _planned(
     members = await context.store.members()
     snapshot = await snapshot_now(context)
     state, (chosen, options) = context.state, _order(context, new)
-    places = tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint)
+    places = tuple(member_place(m.endpoint, m.reachable, m.resolved) for m in members if m.endpoint)
     replicas = tuple(map(replica_place, context.replicas()))
     machines = {
         node.id: health.with_aliases(machine_of(state, node, places, replicas)) for node in chosen

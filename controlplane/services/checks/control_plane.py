@@ -2,19 +2,14 @@
 
 from __future__ import annotations
 
-import ipaddress
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from datetime import datetime, timedelta
-from urllib.parse import urlsplit
 
-from controlplane.fencing.rules import same_machine
 from controlplane.services.issue import NAMES_MAX, Issue, counted, minute, some
 from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.store.port import Room
-from shared.model import Node
 from shared.records.coordination import Replica
-from shared.text.machine_addresses import without_port
 
 # An operator renews a replica's certificate, and may be away for a while.
 CERTIFICATE_WARNING = timedelta(days=30)
@@ -122,31 +117,6 @@ def _etcd(cluster: ClusterView) -> Iterator[Issue]:
         reached = counted(sum(member.reachable for member in cluster.members), "member")
         detail = f"{reached} reachable; {cluster.store.detail}"
         yield Issue(code=FindingCode.ETCD, name="etcd", detail=detail, verdict=FindingVerdict.WELL)
-
-
-def check_etcd_names(cluster: ClusterView, nodes: Sequence[Node]) -> Iterator[Issue]:
-    """Yield the members whose machine fencing cannot recognize, since it resolves no names."""
-    if not any(node.power or (node.watchdog and node.watchdog.enabled) for node in nodes):
-        return
-    for member in cluster.members:
-        host = urlsplit(member.endpoint).hostname or member.endpoint
-        if _is_name(host) and not any(same_machine(host, node.address) for node in nodes):
-            yield Issue(
-                code=FindingCode.ETCD_NAME_UNMATCHED,
-                id=member.id,
-                name=f"etcd at {member.endpoint}",
-                detail="no node has this name as its address: if the member runs on a node, "
-                "fencing may power that node off although etcd needs it for its quorum",
-                remedy="use its IP address, or its node's address, in the replicas' etcd endpoints",
-            )
-
-
-def _is_name(host: str) -> bool:
-    try:
-        ipaddress.ip_address(without_port(host).strip("[]"))
-    except ValueError:
-        return bool(host)
-    return False
 
 
 def _restore(cluster: ClusterView) -> Iterator[Issue]:

@@ -13,7 +13,6 @@ from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.rules.masks import PlacementRules
 from controlplane.services.checks.control_plane import (
     check_control_plane,
-    check_etcd_names,
     check_replica_certificates,
 )
 from controlplane.services.checks.hardware import check_hardware
@@ -196,7 +195,6 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
     return [
         *await context.offload(lambda: list(check_placement_rules(rules, vms))),
         *check_control_plane(cluster),
-        *check_etcd_names(cluster, nodes),
         *check_replica_certificates(context.replicas(), now),
         *check_untrusted_proxies(context),
         *_of_features(context, now),

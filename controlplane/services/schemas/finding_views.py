@@ -38,7 +38,6 @@ class FindingCode(enum.StrEnum):
     HISTORY_UNAVAILABLE = "history_unavailable"
     ETCD_UNREACHABLE = "etcd_unreachable"
     ETCD_MEMBER_UNREACHABLE = "etcd_member_unreachable"
-    ETCD_NAME_UNMATCHED = "etcd_name_unmatched"
     ETCD_FULL = "etcd_full"
     ETCD_CORRUPT = "etcd_corrupt"
     ETCD_ALARM = "etcd_alarm"

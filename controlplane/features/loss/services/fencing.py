@@ -131,7 +131,7 @@ async def predict_control_plane(
         listed = await context.store.members()
     except Unavailable:
         listed = ()
-    members = [member_place(m.endpoint, m.reachable) for m in listed if m.endpoint]
+    members = [member_place(m.endpoint, m.reachable, m.resolved) for m in listed if m.endpoint]
 
     def survival(machine: ReplicaPlace) -> Survival:
         for node in nodes:

@@ -84,7 +84,9 @@ class NodeFacts:
         loop = asyncio.get_running_loop()
         if self._control_plane is None or loop.time() - self._control_plane[0] > MEMBERS_TTL_S:
             members = await self._store.members()
-            places = tuple(member_place(m.endpoint, m.reachable) for m in members if m.endpoint)
+            places = tuple(
+                member_place(m.endpoint, m.reachable, m.resolved) for m in members if m.endpoint
+            )
             self._control_plane = loop.time(), places
         replicas = tuple(map(replica_place, self._replicas()))
         return health.with_aliases(machine_of(self._state, node, self._control_plane[1], replicas))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from datetime import timedelta
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 from msgspec.structs import replace
@@ -21,6 +22,7 @@ from controlplane.fencing.rules import (
     other_addresses,
     same_machine,
 )
+from controlplane.store.etcd_names import EndpointNames
 from shared.journals.fencing import Reached
 from shared.model import Node, NodeState
 from shared.parts.node_power import NodeLossSettings
@@ -47,6 +49,7 @@ ALONE = MachineFacts(
 )
 UNREACHED = ProbeFacts(node="n3", nodes=5, results={"n1": Reached.NOTHING, "n2": Reached.NOTHING})
 ONE_DOWN = (replace(MEMBERS[0], answers=False), *MEMBERS[1:])
+NAMED = MemberPlace("etcd1.example:2379", answers=True, resolved=None)
 TWO_DOWN = (replace(MEMBERS[0], answers=False), replace(MEMBERS[1], answers=False), MEMBERS[2])
 
 # Changes of the facts above, under which every rule allows it; the rule that forbids it ("" if
@@ -98,6 +101,11 @@ ON_THE_MACHINE: list[tuple[dict[str, Any], str, str]] = [
         "replica_there",
         "the replica r2 runs",
     ),
+    ({"members": (replace(NAMED, resolved=("192.0.2.9",)),)}, "member_there", "an etcd member"),
+    ({"members": (replace(NAMED, resolved=("192.0.2.1",)),)}, "", ""),
+    ({"members": (NAMED, *MEMBERS[1:])}, "", ""),
+    ({"members": (NAMED, *ONE_DOWN[:2])}, "quorum", "etcd1.example:2379 cannot be resolved"),
+    ({"members": (replace(NAMED, answers=False), *MEMBERS[1:])}, "", ""),
     # Its loss changes nothing for etcd.
     ({"members": TWO_DOWN}, "", ""),
     ({"store_s": 1.0}, "slow_store", "etcd is responding slowly"),
@@ -202,4 +210,13 @@ def test_reported_address_identifies_a_machine_unless_a_running_node_shares_it(
     nodes = (node, reporting("n2", neighbour, "fd00::2", state), a_node("n3"))
     assert other_addresses(node, nodes, [MemberPlace(used, answers=True)], ()) == found
     assert other_addresses(node, nodes, (), [ReplicaPlace("r", (), own_address=used)]) == found
+    assert other_addresses(node, nodes, [replace(NAMED, resolved=(used,))], ()) == found
     assert other_addresses(node, nodes, (), [ReplicaPlace("r", (used,))]) == ()
+
+
+async def test_name_of_an_endpoint_keeps_its_addresses_while_dns_fails() -> None:
+    names, found = EndpointNames(), [(0, 0, 0, "", ("192.0.2.1", 0))]
+    with patch("socket.getaddrinfo", side_effect=[OSError(), found, OSError()]):
+        assert await names.resolve("[2001:db8::7]:2379") == ()
+        seen = [await names.resolve("etcd1.example:2379") for _ in range(3)]
+    assert seen == [None, ("192.0.2.1",), ("192.0.2.1",)]

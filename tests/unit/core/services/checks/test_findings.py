@@ -543,25 +543,3 @@ async def test_a_new_vm_is_no_finding_yet(cell: Cell) -> None:
     async with cell.client() as client:
         await client.post("/api/v1/vms", json=new_vm("new"))
     assert await cell.bad() == []
-
-
-@pytest.mark.parametrize(
-    ("endpoint", "power", "is_reported"),
-    [
-        ("https://etcd1.example:2379", POWER, True),
-        ("https://etcd1.example:2379", None, False),
-        ("https://N1.example:2379", POWER, False),
-        ("https://198.51.100.7:2379", POWER, False),
-        ("https://[2001:db8::7]:2379", POWER, False),
-    ],
-)
-async def test_etcd_name_that_fencing_cannot_match_is_reported(
-    cell: Cell, endpoint: str, power: object, is_reported: bool
-) -> None:
-    cell.set_members(replace(MEMBER, endpoint=endpoint))
-    cell.change_node("n1", address="n1.example", power=power)
-    cell.change_node("n2", power=None)
-
-    codes = [finding["code"] for finding in await cell.found()]
-
-    assert ("etcd_name_unmatched" in codes) == is_reported
