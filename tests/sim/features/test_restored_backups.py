@@ -14,11 +14,14 @@ import pytest
 from controlplane.features.backups.schemas import RestoreInto, RestoreOrder, VerifyOrder
 from controlplane.features.backups.services.restores import restore_backup
 from controlplane.features.backups.services.verification import verify_backup
+from controlplane.services.resources.networks import create_network
+from controlplane.services.schemas.networks import NewNetwork
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.states import VmAction, vm_phase
-from shared.model import BootSpec, DiskSpec, OperationState, Vm, VmPhase, VmSpec
+from shared.errors import StateConflict
+from shared.model import BootSpec, DiskSpec, NicSpec, NodeState, OperationState, Vm, VmPhase, VmSpec
 from shared.records.backups import BackupSeries
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.kept_backups import contents, keep_backup, write
@@ -167,5 +170,33 @@ def test_a_backup_is_started_and_leaves_no_vm() -> None:
         assert series.backups[0].verification is not None
         assert series.backups[0].verification.booted
         assert list(bench.judge.replay.vms) == [vm_id]
+
+    run(story)
+
+
+def test_a_copy_starts_only_once_the_waiting_original_is_stopped() -> None:
+    async def restores(bench: Bench, backup: str, **order: Any) -> None:
+        ended = await bench.ended(await restore(bench, backup, **order))
+        assert ended.state is OperationState.SUCCEEDED
+
+    async def story(bench: Bench) -> None:
+        await bench.cluster.start()
+        await bench.cluster.until_ready()
+        nat = NewNetwork(name="nat", nat=True, subnet="10.77.0.0/24")
+        await create_network(bench.cluster.context(), ADMIN, nat)
+        await bench.make(disks=DISKS, nics=(NicSpec(network="nat"),))
+        (vm,) = bench.judge.replay.vms.values()
+        backup, node = await keep_backup(bench.cluster, vm, SAVED), node_of(bench, vm.id)
+        node.lose_power()
+        nodes = bench.judge.replay.nodes
+        await bench.until(lambda: nodes[vm.status.node].state is not NodeState.READY)
+        with pytest.raises(StateConflict, match="novacron vm stop web-1"):
+            await restore(bench, backup)
+        await restores(bench, backup, start=False)
+        await restores(bench, backup, link="down")
+        await act_on_vm(bench.cluster.context(), ADMIN, "web-1", VmAction.STOP)
+        await restores(bench, backup)
+        node.boot()
+        await bench.until(lambda: vm_phase(vm_of(bench, vm.id)) is VmPhase.STOPPED)
 
     run(story)

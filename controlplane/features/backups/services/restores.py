@@ -72,8 +72,8 @@ from controlplane.state.cluster_state import ClusterState
 from shared.derived.container_settings import differing_settings, has_same_image, stays_stopped
 from shared.derived.live_changes import without_leaving_nics
 from shared.derived.vm_properties import settings_hold
-from shared.errors import FieldError, NotFound, ValidationFailed
-from shared.model import Vm, VmSpec
+from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
+from shared.model import Node, NodeState, Power, Vm, VmSpec
 from shared.parts.nic_places import NicPlaces
 from shared.parts.tpm import EncryptedTpm
 from shared.records.backups import Backup, BackupSeries, lack_of
@@ -234,6 +234,8 @@ def _as_vm(
     if settings_hold(found.archived):
         order = replace(order, start=False, at_once=False)
         notes += (stays_stopped(new.name, _SETTINGS_UNKNOWN),)
+    if order.start and any(nic.link != "down" for nic in new.spec.nics):
+        _check_original(state, found.series)
     return RestoreAsVm(
         source=found.source,
         vm=vm,
@@ -242,6 +244,20 @@ def _as_vm(
         tpm=found.tpm,
         as_backed_up=_as_backed_up(state, found, order, new),
     )
+
+
+def _check_original(state: ClusterState, series: BackupSeries) -> None:
+    """Refuse to start a copy in place of a VM that only seems to be gone. Raises StateConflict."""
+    vm = state.find(Vm, series.vm)
+    if vm is None or vm.deleting or vm.spec.power is Power.STOPPED:
+        return
+    node = state.find(Node, vm.status.node or "")
+    if node is not None and node.state is not NodeState.READY:
+        raise StateConflict(
+            f"the node of {vm.name!r} is unreachable, and the VM would run beside its copy when "
+            f"the node returns: stop it first (novacron vm stop {vm.name} --no-wait), or restore "
+            "with --stopped or --link down"
+        )
 
 
 def _as_backed_up(
