@@ -33,7 +33,7 @@ class NodeHealth:
 
     ``changed`` is set whenever they change, or the state of OVN or of the bridge firewall, which
     concern only some guests. ``bridges_changed`` is called for the latter. It is also set when
-    ``needs_reboot`` changes.
+    ``needs_reboot`` or ``unread_logs`` changes.
     """
 
     def __init__(
@@ -50,6 +50,12 @@ class NodeHealth:
         self._needs_test = asyncio.Event()
         self._read_needs_reboot = needs_reboot
         self.needs_reboot = needs_reboot()
+        self.unread_logs = ""
+
+    def note_unread_logs(self, why: str) -> None:
+        """Report this until the agent restarts: a later read proves nothing about those guests."""
+        self.unread_logs = why
+        self.changed.set()
 
     def note_refused_start(self, error: HypervisorError) -> None:
         """Have the test guest tell whether the node is at fault."""

@@ -332,6 +332,7 @@ class Session:
         if self._health.needs_reboot:
             inventory = replace(inventory, needs_reboot=True)
         domains, foreign = await self._reconciler.list_domains()
+        inventory = replace(inventory, unread_logs=self._health.unread_logs)
         loads = tuple(domain.load for domain in foreign if domain.load is not None)
         report = InventoryReport(
             inventory=replace(inventory, foreign_loads=loads, ovn=await self._health.read_ovn()),

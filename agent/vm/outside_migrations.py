@@ -10,10 +10,11 @@ from __future__ import annotations
 
 import asyncio
 import logging
-from collections.abc import Collection, Container, Mapping
+from collections.abc import Callable, Collection, Container, Mapping
 
 from agent.fence import Fence, VmFacts
 from agent.hypervisor.port import DomainInfo, Hypervisor
+from shared.derived.problems import named
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.journals.migration import EndState
@@ -27,7 +28,9 @@ EVENT_WAIT_S = 0.5
 
 
 class OutsideMigrations:
-    def __init__(self, hypervisor: Hypervisor, fence: Fence) -> None:
+    def __init__(self, hypervisor: Hypervisor, fence: Fence, report: Callable[[str], None]) -> None:
+        """``report`` tells the operator which logs could not be read, and why."""
+        self._report = report
         self._hypervisor = hypervisor
         self._fence = fence
         # Domains whose departure was seen, while the fence cannot be written.
@@ -89,6 +92,7 @@ class OutsideMigrations:
             raise
         except HypervisorError as error:  # Otherwise no crashed guest would ever restart here.
             log.warning("libvirt's logs cannot be checked for other tools' migrations: %s", error)
+            self._report(f"{named('domains', sorted(asked))}: {error}")
             left = frozenset()
         self._read.update((vm_id, name) for name, vm_id in asked.items())
         self._unrecorded |= left

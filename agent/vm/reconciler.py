@@ -152,7 +152,7 @@ class VmReconciler:
         self._adoption_reports = AdoptionReports(
             hypervisor, self._adoptions, self._reports, self._reporter.send
         )
-        self._outside = OutsideMigrations(hypervisor, fence)
+        self._outside = OutsideMigrations(hypervisor, fence, health.note_unread_logs)
         self._strays = Strays(
             hypervisor, fence, self._outside, self._reports, self._reporter.send, self._desired
         )

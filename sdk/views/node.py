@@ -175,6 +175,7 @@ class Inventory(Struct, frozen=True):
     machine_type: str = ""
     needs_reboot: bool = False
     ipv6_addresses: tuple[str, ...] = ()
+    unread_logs: str = ""
 
 
 class NodeOff(Struct, frozen=True):

@@ -142,7 +142,7 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     ``copies_directly``: it has ``novacron-files.socket``. ``machine_type`` is that of new guests.
     ``has_watchdog``: ``novacron-watchdog`` is installed. ``needs_reboot``: an update of its
     packages asks for a reboot. ``ipv6_addresses`` are the machine's own, except link-local and
-    temporary ones.
+    temporary ones. ``unread_logs``: the last ended guests whose logs could not be read, and why.
     """
 
     cpus: int
@@ -187,3 +187,4 @@ class Inventory(Struct, frozen=True, kw_only=True, gc=False):
     machine_type: str = ""
     needs_reboot: bool = False
     ipv6_addresses: tuple[str, ...] = ()
+    unread_logs: str = ""

@@ -113,6 +113,15 @@ def _guests(state: ClusterState, node: Node, versions: Collection[str]) -> Itera
     inventory = node.inventory
     if inventory is None:
         return
+    if inventory.unread_logs:
+        yield _issue(
+            node,
+            FindingCode.NODE_LOGS_UNREAD,
+            "could not read libvirt's logs, so a guest that virsh has migrated away may run twice",
+            "make sure that no other host runs those domains, repair libvirt's access to "
+            f"/var/log/libvirt/qemu, and restart novacron-agent on {NAME}",
+            own=f"; {inventory.unread_logs}",
+        )
     if inventory.virtualization != KVM:
         found = inventory.kvm or KvmFinding()
         why = f": {found.detail}" if found.detail else ""

@@ -59,6 +59,7 @@ class FindingCode(enum.StrEnum):
     POWER_OF_ANOTHER = "power_of_another"
     POWER_UNPROVEN = "power_unproven"
     WATCHDOG_NOT_ARMED = "watchdog_not_armed"
+    NODE_LOGS_UNREAD = "node_logs_unread"
     NODE_EMULATES = "node_emulates"
     POOL_UNUSABLE = "pool_unusable"
     POOL_ACCESS_LOST = "pool_access_lost"

@@ -258,6 +258,21 @@ def test_the_log_tells_of_a_migration_that_no_agent_has_seen(fault, undefine):
     play(story, 0)
 
 
+def test_a_log_that_cannot_be_read_is_reported_and_keeps_no_guest_down():
+    async def story(bench, rng):
+        vm_id = await bench.start(disks=DISKS)
+        node = bench.cluster.nodes[bench.places()["web-1"]]
+        with patch.object(node.state, "logged_migrations", side_effect=HypervisorError("denied")):
+            reboot(bench, node)
+            heal(bench.cluster)
+            await asyncio.sleep(LONG_S)
+        assert phase(bench, vm_id) is VmPhase.RUNNING
+        told = [record.inventory.unread_logs for record in bench.judge.replay.nodes.values()]
+        assert sum(vm_id in why and why.endswith("denied") for why in told) == 1
+
+    play(story, 0)
+
+
 def test_the_log_of_an_earlier_stay_holds_no_vm():
     async def story(bench, rng):
         vm_id, context = await bench.start(disks=DISKS), bench.cluster.context()

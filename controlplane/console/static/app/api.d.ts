@@ -3992,7 +3992,8 @@ export type InstanceState = "error" | "gone" | "pending" | "running" | "stopped"
  * VMs. `ksm`: KSM runs, or has merged pages. `copies_directly`: it has `novacron-files.socket`.
  * `machine_type` is that of new guests. `has_watchdog`: `novacron-watchdog` is installed.
  * `needs_reboot`: an update of its packages asks for a reboot. `ipv6_addresses` are the
- * machine's own, except link-local and temporary ones.
+ * machine's own, except link-local and temporary ones. `unread_logs`: the last ended guests
+ * whose logs could not be read, and why.
  */
 export interface Inventory {
   cpus: number;
@@ -4037,6 +4038,7 @@ export interface Inventory {
   machine_type: string;
   needs_reboot: boolean;
   ipv6_addresses: string[];
+  unread_logs: string;
 }
 
 /** Limits of a disk's I/O, reads and writes together; 0 for no limit. */

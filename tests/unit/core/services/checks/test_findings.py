@@ -216,6 +216,10 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
             *("warning", "power_unproven", "node n2", "novacron node power test --off n2"),
         ),
         (
+            lambda cell: cell.change_inventory(unread_logs="web: denied"),
+            *("warning", "node_logs_unread", "node n1", "may run twice; web: denied"),
+        ),
+        (
             lambda cell: cell.change_inventory(virtualization="qemu"),
             *("warning", "node_emulates", "node n1", "many times slower"),
         ),
