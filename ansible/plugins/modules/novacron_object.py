@@ -48,7 +48,17 @@ options:
   allow_replace:
     description:
       - Allow deleting and creating again an object without data, if a field cannot change in place.
-      - Also allows lowering the count of a VM group, which deletes members.
+      - Includes O(allow_shrink).
+    type: bool
+    default: false
+  allow_shrink:
+    description:
+      - Allow changes in place that make the cluster delete data, such as a lower count of a VM
+        group, an earlier expiry, or labels that cost a VM its standby copies.
+    type: bool
+    default: false
+  allow_detach:
+    description: Allow taking a volume from its VM, whose guest may have it mounted.
     type: bool
     default: false
   timeout:
@@ -126,6 +136,7 @@ try:
     from novacron_client import objects
     from novacron_client.errors import ClientError, ProblemError
     from novacron_client.objects import ChangeRefused, Effect, dry_runs
+    from novacron_client.objects.approval import detaches, loses_data
     from novacron_client.objects.conversion import converted
     from novacron_client.objects.references import references
     from novacron_client.objects.shapes import pointer_of
@@ -214,10 +225,18 @@ class ObjectTask:
 
     def _refusal(self, change):
         """Return why the task may not make a change; empty if it may."""
-        option = "allow_stop" if change.effect is Effect.STOP else "allow_replace"
+        params = self.module.params
         if change.effect is Effect.REPLACE and self.kind.holds_data:
             return f"{change.pointer}: {change.reason}, and what holds data is never replaced"
-        if change.effect is Effect.IN_PLACE or self.module.params[option]:
+        if detaches(self.kind, change):
+            option = "allow_detach"
+        elif loses_data(self.kind, change):
+            option = "allow_replace" if params["allow_replace"] else "allow_shrink"
+        elif change.effect is Effect.IN_PLACE:
+            return ""
+        else:
+            option = "allow_stop" if change.effect is Effect.STOP else "allow_replace"
+        if params[option]:
             return ""
         return f"{change.pointer}: {change.reason or 'stops the VM'} (set {option} to allow it)"
 
@@ -302,6 +321,8 @@ def main():
             "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
             "allow_stop": {"type": "bool", "default": False},
             "allow_replace": {"type": "bool", "default": False},
+            "allow_shrink": {"type": "bool", "default": False},
+            "allow_detach": {"type": "bool", "default": False},
             "timeout": {"type": "int", "default": 600},
         },
         supports_check_mode=True,
