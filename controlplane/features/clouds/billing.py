@@ -29,7 +29,7 @@ from controlplane.services.schemas.price_views import CloudPriceView
 from shared.model import Vm
 from shared.parts.cloud_instance import CloudInstance, InstanceState
 from shared.providers.port import ResourceType
-from shared.records.clouds import Artifact, Cloud, Spent
+from shared.records.clouds import Artifact, ArtifactKind, Cloud, Spent
 from shared.records.ledger import Holding
 from shared.records.price_lists import PRICE_DECIMALS, PriceList, cloud_item, month_of
 
@@ -97,6 +97,11 @@ def _in_month_s(since: datetime, now: datetime) -> int:
 
 def while_running(vm: Vm) -> Holding:
     return replace(holding_of(vm), addresses=instance_of(vm).address_count)
+
+
+def _images_gib(cloud: Cloud) -> dict[str, int]:
+    """Return by VM the size of the image that stays with it. An AMI has no size."""
+    return {each.vm: each.size_gib for each in cloud.artifacts if each.kind is ArtifactKind.IMAGE}
 
 
 def _cost(tariff: Tariff, holding: Holding, held_s: int, run_s: int) -> Fraction:
@@ -173,10 +178,10 @@ class Billing:
     def outlook(self, cloud: Cloud, tenant: str, vms: Iterable[Vm]) -> Outlook:
         """Return a tenant's two months; ``vms`` may include those of other tenants."""
         spent = running = running_next = 0
-        unpriced = []
+        unpriced, images = [], _images_gib(cloud)
         for vm in vms:
             if vm.tenant == tenant and instance_of(vm).state is not InstanceState.GONE:
-                rates = self._rates_of(vm)
+                rates = self._rates_of(vm, images.get(vm.id, 0))
                 spent += self._spent(cloud, vm, rates)
                 running, running_next = running + rates.running, running_next + rates.running_next
                 unpriced += [vm.name] if rates.is_unpriced else []
@@ -197,8 +202,9 @@ class Billing:
 
     def with_removed(self, cloud: Cloud, vm: Vm) -> Cloud:
         """Return a cloud that remembers what a VM, which is leaving it, has cost in this month."""
+        rates = self._rates_of(vm, _images_gib(cloud).get(vm.id, 0))
         amount = self._of_removed(cloud, vm.tenant) + Fraction(
-            self._spent(cloud, vm, self._rates_of(vm)), self._this.ticks_in_one
+            self._spent(cloud, vm, rates), self._this.ticks_in_one
         )
         spent = {tenant: past for tenant, past in cloud.spent.items() if past.month == self.month}
         text = decimal_text(rounded(amount, PRICE_DECIMALS), PRICE_DECIMALS)
@@ -219,17 +225,23 @@ class Billing:
         unit_s = self._this.billing_units_s.get(cloud.name)
         return billed_s(used_s, unit_s or cloud.usual_billing_unit_s)
 
-    def _rates_of(self, vm: Vm) -> _Rates:
+    def _rates_of(self, vm: Vm, image_gib: int) -> _Rates:
         """Most VMs are alike, and pricing one takes 0.1 ms of the event loop."""
         own = instance_of(vm)
         disks = tuple((disk.type, disk.size_gib) for disk in own.disks)
-        key = own.cloud, own.type, disks, own.address_count, len(own.public_addresses)
+        # A move that has passed the limit before its upload must not fail because of that upload.
+        image_gib = image_gib if own.exists else 0
+        key = own.cloud, own.type, disks, own.address_count, len(own.public_addresses), image_gib
         if key not in self._rates:
             running = while_running(vm)
+            item = Item(ItemKind.SNAPSHOT, cloud_item(own.cloud_name, ""))
+            image, image_next = (t.ticks(item, image_gib) or 0 for t in (self._this, self._next))
+            held, run = self._this.rates(holding_of(vm))
             self._rates[key] = _Rates(
-                *self._this.rates(holding_of(vm)),
-                running=sum(self._this.rates(running)),
-                running_next=sum(self._next.rates(running)),
+                held + image,
+                run,
+                running=sum(self._this.rates(running)) + image,
+                running_next=sum(self._next.rates(running)) + image_next,
                 is_unpriced=bool(self.unpriced(vm)),
             )
         return self._rates[key]

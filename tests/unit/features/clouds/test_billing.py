@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.features.clouds.billing import Billing
 from shared.parts.cloud_instance import CloudNic, InstanceState, Launch
-from shared.records.clouds import Spent
+from shared.records.clouds import Artifact, ArtifactKind, Spent
 from tests.worlds.commands.cloud_records import CLOUD, PRICES, cloud_vm, disks
 from tests.worlds.core.tables import NOW
 
@@ -60,3 +60,25 @@ def test_deleted_vms_count_in_their_month(tenant: str, month: str, spent: int) -
     cloud = replace(CLOUD, spent={tenant: Spent(month, "7")})
     outlook = Billing([PRICES], NOW).outlook(cloud, "default", [])
     assert (outlook.this_month, outlook.next_month) == (spent, 0)
+
+
+@pytest.mark.parametrize(
+    ("kind", "vm_id", "instance_id", "cost"),
+    [
+        pytest.param(ArtifactKind.IMAGE, "vm", "i-1", 40, id="stays with the VM"),
+        pytest.param(ArtifactKind.IMAGE, "vm", "", 0, id="before the creation"),
+        pytest.param(ArtifactKind.IMAGE, "other", "i-1", 0, id="of another VM"),
+        pytest.param(ArtifactKind.SNAPSHOT, "vm", "i-1", 0, id="temporary"),
+    ],
+)
+def test_image_of_a_moved_vm_counts(
+    kind: ArtifactKind, vm_id: str, instance_id: str, cost: int
+) -> None:
+    artifact = Artifact(kind=kind, id="a", tag="c/op", size_gib=20, vm=vm_id)
+    billing = Billing([replace(PRICES, snapshot_gib_month={"": "2"})], NOW)
+    vms = [cloud_vm("vm", id=instance_id)]
+
+    outlook = billing.outlook(replace(CLOUD, artifacts=(artifact,)), "default", vms)
+
+    assert outlook.next_month == 754 + cost
+    assert (outlook.spent > billing.outlook(CLOUD, "default", vms).spent) is bool(cost)
