@@ -10,8 +10,9 @@ import pytest
 from playwright.sync_api import expect
 
 from controlplane.commands.transaction import Author
-from shared.model import Vm
+from shared.model import DEFAULT_TENANT, Vm
 from shared.records.deleted import Deleted
+from shared.records.identity import Role
 from tests.console.accessibility import barriers
 from tests.console.conftest import Open
 from tests.console.forms import press, row, submit
@@ -84,3 +85,11 @@ def test_deleted_vm_is_undeleted_under_a_free_name_or_purged(
 
     expect(page.get_by_text("There are no deleted VMs")).to_be_visible()
     assert [stored.record.purge for stored in served.world.state.all_of(Deleted)] == ["request"]
+
+
+def test_operator_may_undelete_but_not_purge(served: ServedWorld, open_page: Open) -> None:
+    cookie = served.user_cookie("eve", Role.OPERATOR, DEFAULT_TENANT)
+    deleted = row(open_page(served, "/deleted", cookie=cookie), "old")
+
+    expect(deleted.get_by_role("button", name="Undelete…")).to_be_enabled()
+    expect(deleted.get_by_role("button", name="Purge…")).to_be_disabled()

@@ -5,8 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from controlplane.features.backups.schemas import NewBackup
+from controlplane.features.backups.services.backup_requests import back_up_vm
 from controlplane.features.cloud_moves import rules, services
-from controlplane.features.cloud_moves.schemas import CloudMigrationOrder
+from controlplane.features.cloud_moves.schemas import CloudMigrationOrder, CloudRestoreOrder
 from controlplane.features.clouds.simulated import TYPES
 from controlplane.features.imports.schemas import NewImport, NewImportSource
 from controlplane.features.imports.services.imports import plan_copy
@@ -97,3 +99,16 @@ async def test_an_import_states_its_traffic_and_needs_a_writable_cloud(bench: Mo
     assert any("108 GiB out of the provider" in note for note in plan.notes)
     await bench.change(read_only=True)
     assert "read-only" in (await plan_copy(context, ADMIN, order)).faults[0].message
+
+
+@story
+async def test_a_placement_rule_refuses_a_restore_at_a_cloud(bench: MoveBench) -> None:
+    context, order = bench.cluster.context(), CloudRestoreOrder(name="copy", **ORDER)
+    saved = await bench.done(back_up_vm(context, ADMIN, "web", NewBackup(target=TARGETS[0])))
+    rule = NewPlacementRule(name="here", expression="!has(node.labels.cloud)", message="no")
+    await add_placement_rule(context, ADMIN, rule)
+
+    restore = services.restore_to_cloud(context, ADMIN, saved.details.backup, order)
+
+    assert await refusal(restore) == [("/cloud", "rule_violated")]
+    assert (bench.running(), bench.cloud.artifacts.stored) == ([bench.original], {})

@@ -11,12 +11,14 @@ from controlplane.commands.transaction import Author
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.undelete.commands.purging import NoteMarked
 from controlplane.features.webhooks.event_text import EVENTS_PAGE, page_of
+from shared.derived.problems import problem
 from shared.messages.deleted import MarkResult
 from shared.model import NicSpec, Vm
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
 from shared.records.history_entries import Event
 from shared.records.identity import Role
+from shared.records.standbys import StandbyCopy, StandbySeries
 from shared.records.volumes import Volume
 from tests.worlds.api.deleted import deleted_vm, report_removal, running_vm, used_volume
 from tests.worlds.api.tenant_world import make_user, token_of
@@ -240,6 +242,28 @@ async def test_operator_purges_what_a_deletion_would_not_keep(world):
     seen = await world.call("DELETE vms/never-ran?purge=true", authorization=f"Bearer {operator}")
 
     assert seen["notes"] == [FINAL]
+
+
+@pytest.mark.parametrize(
+    ("fault", "has_copy", "status"),
+    [("disk_missing", True, 202), ("disk_missing", False, 403), ("disk_locked", True, 403)],
+)
+async def test_operator_purges_a_vm_that_only_a_purge_deletes(world, fault, has_copy, status):
+    vm = world.state.find(Vm, running_vm(world))
+    change(world, Vm, status=replace(vm.status, fault=problem(fault, "")))
+    now = world.clock.now()
+    copies = (StandbyCopy(id="a", at=now, disks=(), generation=1, change=0),) * has_copy
+    series = StandbySeries(
+        id="series-1", vm=vm.id, standby="standby-1", node="n2", copies=copies, created_at=now
+    )
+    world.state.put(series, world.state.revision)
+    operator = token_of(world, make_user(world, "ada", {"default": Role.OPERATOR}))
+
+    await world.call(
+        "DELETE vms/web-1?purge=true", None, status, authorization=f"Bearer {operator}"
+    )
+
+    assert world.state.find(Vm, vm.id).deleting is (status == 202)
 
 
 async def test_nothing_is_kept_or_undeleted_before_the_upgrade_is_finalized(world):
