@@ -14,7 +14,7 @@ from msgspec import NODEFAULT, Struct
 from shared.model import Operation, Record
 from shared.parts.audit import FieldChange
 from shared.records.cloud_init import SealedSeed
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.federation import HubCopy
 from shared.records.idempotency import IdempotencyRecord
 from shared.records.ledger import LedgerHead
@@ -54,7 +54,7 @@ _FOLLOWS |= {"tpm_state", "directory_at", "deletion"}
 _BY_ITEM = frozenset({"rules", "trusts", "logins"})
 # These kinds are about the request, deliveries or the ledger, or hold secrets or a copy.
 _LEFT_OUT = frozenset({Operation, IdempotencyRecord, SealedSeed, Positions, Backlog, DeadLetters})
-_LEFT_OUT |= {LedgerHead, TpmState, SavedFirmware, HubCopy, Deleted}
+_LEFT_OUT |= {LedgerHead, TpmState, SavedFirmware, HubCopy, Deleted, KeptImage}
 
 # With these a record takes at most about 10 KB; a usual one 300 bytes.
 CHANGES_MAX = 40

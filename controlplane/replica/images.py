@@ -22,6 +22,7 @@ from controlplane.sessions.peer_images import PeerImages
 from controlplane.state.cluster_state import ClusterState
 from controlplane.store import keys
 from controlplane.telemetry.progress import ProgressBoard, ProgressFrame
+from shared.records.deleted import KeptImage
 from shared.records.images import Image
 from shared.runtime.clock import Clock
 from shared.runtime.executor import Offload
@@ -120,7 +121,10 @@ class ReplicaImages:
         """
         state = self._dependencies.state
         cluster = state.cluster()
-        if cluster is None or keys.key_of(Image, image_id) in self._dependencies.unreadable:
+        unreadable = self._dependencies.unreadable
+        if any(keys.key_of(kind, image_id) in unreadable for kind in (Image, KeptImage)):
+            return False
+        if cluster is None or state.find(KeptImage, image_id) is not None:
             return False
         if not 0 < self._dependencies.copied_seq() <= state.last_seq:
             return False

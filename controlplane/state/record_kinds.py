@@ -9,7 +9,7 @@ from shared.records.alerts import Alert
 from shared.records.backups import BackupSeries
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.event_sinks import EventSink
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
@@ -75,6 +75,7 @@ OTHERS: tuple[type[Record], ...] = (
     Membership,
     HubCopy,
     Deleted,
+    KeptImage,
     Departure,
     Replication,
     RecoveryMember,

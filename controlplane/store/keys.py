@@ -10,7 +10,7 @@ from shared.records.alerts import Alert
 from shared.records.backups import BackupSeries
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import CellToken, HubCopy, HubKey, Membership
 from shared.records.idempotency import IdempotencyRecord
@@ -71,6 +71,7 @@ _FOLDERS: dict[type[Record], str] = {
     BackupSeries: f"{LIBRARY}backups/",
     StandbySeries: f"{LIBRARY}standby-series/",
     Deleted: f"{LIBRARY}deleted/",
+    KeptImage: f"{LIBRARY}kept-images/",
     Departure: f"{LIBRARY}departures/",
     Replication: f"{LIBRARY}replications/",
     RecoveryMember: f"{LIBRARY}recovery-members/",

@@ -7,6 +7,7 @@ from datetime import datetime
 from shared.model import Record, Vm
 from shared.parts.deletion import Deletion
 from shared.parts.expiry import Retention
+from shared.records.images import Image
 from shared.records.volumes import Volume
 from shared.text.open_enum import OpenEnum
 
@@ -56,3 +57,9 @@ class Deleted(Record, frozen=True, kw_only=True):
     def kind(self) -> str:
         """The prefix of its events and audit actions."""
         return "volume" if self.vm is None else "vm"
+
+
+class KeptImage(Record, frozen=True, kw_only=True):
+    """The last record of a deleted image, whose content stays for the disks of deleted VMs."""
+
+    image: Image

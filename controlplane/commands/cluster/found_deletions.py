@@ -28,7 +28,7 @@ from shared.derived.vm_properties import attempt_generation, is_arriving, is_del
 from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.expiry import Retention
 from shared.parts.restores import NUMBERS_PER_S
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.identity import Tenant
 from shared.records.volumes import Volume
 
@@ -192,5 +192,6 @@ class RestoreDeleted(Struct, frozen=True, kw_only=True):
             transaction.put(restored_deleted(deleted, floor, transaction.now))
         has_tenant = vm.tenant == DEFAULT_TENANT or transaction.find(Tenant, vm.tenant)
         if self.replicas and has_tenant:
-            put_images(transaction, copy, vm.tenant, self.replicas, [])
+            lost = tuple(i for i in copy.images if transaction.find(KeptImage, i.id) is None)
+            put_images(transaction, replace(copy, images=lost), vm.tenant, self.replicas, [])
         return True

@@ -24,7 +24,7 @@ from shared.derived.vm_properties import (
 from shared.model import AttemptState, Node, ObservedPower, Vm
 from shared.parts.restores import UnrecordedVm
 from shared.records.cloud_init import SealedSeed
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.images import Image
 from shared.records.network.security_groups import SecurityGroup
 from shared.records.peering.recovery import RecoveryMember, member_id
@@ -79,7 +79,7 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
     volumes = (state.find(Volume, volume_id) for volume_id in volume_ids)
     seed_ids = dict.fromkeys((vm.seed, None if vm.next_image is None else vm.next_image.seed))
     seeds = (state.find(SealedSeed, seed_id) for seed_id in seed_ids if seed_id)
-    images = (state.find(Image, image_id) for image_id in images_of(vm))
+    images = (_image(state, image_id) for image_id in images_of(vm))
     groups = (group_named(state, vm.tenant, name) for name in dict.fromkeys(group_names(vm)))
     tpm, arrival = state.find(TpmState, vm.id), vm.transit and vm.transit.arrival
     series = state.find(StandbySeries, arrival.series) if arrival and not vm.deleting else None
@@ -99,6 +99,11 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
         member=member and member.lasting,
         series=series,
     )
+
+
+def _image(state: ClusterState, image_id: str) -> Image | None:
+    kept = state.find(KeptImage, image_id)
+    return state.find(Image, image_id) or (None if kept is None else kept.image)
 
 
 def member_of(records: Transaction | ClusterState, vm: Vm) -> RecoveryMember | None:

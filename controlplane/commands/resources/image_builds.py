@@ -4,12 +4,27 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
+from msgspec.structs import replace
+
+from controlplane.commands.transaction import Transaction
 from shared.errors import ImageUnfit
 from shared.records.images import Image, ImageFormat
 from shared.records.templates import Template
 from shared.text.units import GIB
 
+# Leaves space for a suffix such as ".20260131-2" in a name of 63 characters.
+STEM_MAX = 48
 _KINDS = {ImageFormat.ISO: "an ISO image", ImageFormat.CONTAINER: "a container image"}
+
+
+def old_build(transaction: Transaction, image: Image) -> Image:
+    """Return an image as superseded, with a free name that has its date."""
+    dated = name = f"{image.name[:STEM_MAX]}.{image.created_at:%Y%m%d}"
+    number = 1
+    while transaction.by_name(Image, name, image.tenant) is not None:
+        number += 1
+        name = f"{dated}-{number}"
+    return replace(image, name=name, superseded=True, protected=False, updated_at=transaction.now)
 
 
 def check_same_kind(old: Image, new_format: ImageFormat) -> None:

@@ -16,7 +16,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.operations import end_operation
-from controlplane.commands.resources.image_builds import check_same_kind, outgrown_templates
+from controlplane.commands.resources.image_builds import (
+    STEM_MAX,
+    check_same_kind,
+    old_build,
+    outgrown_templates,
+)
+from controlplane.commands.resources.kept_images import keep_if_needed
 from controlplane.commands.resources.shares import forget_share
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -57,8 +63,6 @@ IMAGES_MAX = 10_000
 DEADLINE = timedelta(days=1)
 # A refused deletion names at most this many VMs that need the image.
 NAMED_MAX = 3
-# Leaves space for a suffix such as ".20260131-2" in a name of 63 characters.
-_STEM_MAX = 48
 
 
 class RegisterImage(Struct, frozen=True, kw_only=True, tag="register_image"):
@@ -227,7 +231,7 @@ class SkipUpdate(Struct, frozen=True, kw_only=True, tag="skip_image_update"):
 
 
 def _next_build_name(image: Image) -> str:
-    return f"{image.name[:_STEM_MAX]}.updating"
+    return f"{image.name[:STEM_MAX]}.updating"
 
 
 def _next_build(transaction: Transaction, image: Image) -> Image | None:
@@ -239,13 +243,8 @@ def _next_build(transaction: Transaction, image: Image) -> Image | None:
 def _take_over_name(transaction: Transaction, build: Image, by: Author) -> Image:
     """Rename the image that a build replaces; return the build with its name and settings."""
     old = transaction.resource(Image, build.replaces)
-    dated = name = f"{old.name[:_STEM_MAX]}.{old.created_at:%Y%m%d}"
-    number = 1
-    while transaction.by_name(Image, name, old.tenant) is not None:
-        number += 1
-        name = f"{dated}-{number}"
-    renamed = replace(old, name=name, superseded=True, protected=False, updated_at=transaction.now)
-    transaction.put(renamed)
+    transaction.put(renamed := old_build(transaction, old))
+    name = renamed.name
     _copy_share(transaction, old, build)
     transaction.event("image.updated", old.id, by, tenant=old.tenant, name=old.name, old_build=name)
     first = old.first_build or old.id
@@ -468,7 +467,7 @@ class RecordDownload(Struct, frozen=True, kw_only=True, tag="record_image_downlo
 
 
 class DeleteImage(Struct, frozen=True, kw_only=True, tag="delete_image"):
-    """Deletes an image; the replicas then delete its content. Returns its id.
+    """Deletes an image; its content goes once no deleted VM needs it. Returns its id.
 
     Raises NotFound, InUse while a VM has a disk created from it or a VM group needs it,
     StateConflict when it is protected.
@@ -494,6 +493,7 @@ class DeleteImage(Struct, frozen=True, kw_only=True, tag="delete_image"):
         transaction.audit("image.delete", image.id, self.by, image.tenant)
         if (build := _next_build(transaction, image)) is not None:
             remove_image(transaction, build, self.by)
+        keep_if_needed(transaction, image)
         remove_image(transaction, image, self.by)
         return image.id
 

@@ -12,6 +12,7 @@ from collections.abc import AsyncIterator, Iterable
 from typing import Any, TypeVar
 
 from controlplane.commands.deleted.keeping import keep_s_of
+from controlplane.commands.resources.kept_images import ForgetImage
 from controlplane.commands.restored import is_recovering, must_tell
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Command
@@ -28,7 +29,7 @@ from controlplane.features.undelete.commands.purging import (
 )
 from controlplane.features.undelete.orders import mark_order, query_of
 from controlplane.reconcilers.term_parts import TermParts
-from shared.derived.deleted import pools_of_deleted, without_pools
+from shared.derived.deleted import base_images, pools_of_deleted, without_pools
 from shared.derived.pools import configured_pools, is_managed
 from shared.derived.unpinned_vms import tie_by_data
 from shared.errors import Conflict, LeadershipLost, NotFound, NovacronError
@@ -46,7 +47,7 @@ from shared.parts.deletion import DeletionMark, MarkState
 from shared.parts.expiry import Retention
 from shared.parts.inventory import PoolFacts
 from shared.parts.pools import DEFAULT_LIMITS
-from shared.records.deleted import Deleted, PurgeCause
+from shared.records.deleted import Deleted, KeptImage, PurgeCause
 from shared.records.pools import Pool
 from shared.runtime.codec import unpack
 from shared.text.units import GIB
@@ -150,6 +151,11 @@ class TimeRetention(_Loop):
                         item_id=deleted.id, number=deleted.number, seen=seen, watched_s=watched_s
                     )
                 )
+        if epoch is not None and self._state.count(KeptImage):
+            needed = {image async for d in self._each(Deleted) for image in base_images(d)}
+            async for image in self._each(KeptImage):
+                if image.id not in needed:
+                    await self._submit(ForgetImage(image_id=image.id))
 
 
 class SyncNodes(_Loop):

@@ -12,7 +12,7 @@ from shared.derived.deleted import base_images, disk_pools
 from shared.model import DEFAULT_TENANT, Record
 from shared.parts.pools import PoolLimits
 from shared.records.cluster import Cluster
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.identity import Tenant
 from shared.records.images import Image
 
@@ -85,8 +85,14 @@ def why_orphaned(records: Records, deleted: Deleted) -> str:
 
     if deleted.tenant != DEFAULT_TENANT and is_gone(Tenant, deleted.tenant):
         return "its tenant was deleted"
-    if any(is_gone(Image, image_id) for image_id in base_images(deleted)):
-        return "its base image was deleted"
+    for image_id in base_images(deleted):
+        if (kept := records.find(KeptImage, image_id)) is None:
+            if is_gone(Image, image_id):
+                return "its base image was deleted"
+        elif records.find(Image, image_id) is not None:
+            continue
+        elif kept.image.tenant != DEFAULT_TENANT and is_gone(Tenant, kept.image.tenant):
+            return "the tenant of its base image was deleted"
     if deleted.lost_pools and not disk_pools(deleted).isdisjoint(deleted.lost_pools):
         return "its node or its storage pool was removed"
     return ""

@@ -52,6 +52,8 @@ async def _notes_on_deleted(
         return ()
     if isinstance(record, Network | SecurityGroup):
         return (f"an undelete would leave out a NIC of {_listed(principal, found)}",)
+    if isinstance(record, Image):
+        return (f"its content would stay until the purge of {_listed(principal, found)}",)
     notes = [f"{_listed(principal, found)} would be purged"]
     if isinstance(record, Pool | Node):
         reach = await _reach(context)

@@ -68,10 +68,10 @@ def test_base_image_outlives_clones_and_waits_for_unreachable_nodes() -> None:
         for name, pool in (("overlay", None), ("flat", "default")):
             order = CloneOrder(name=name, pool=pool, destination="node-1")
             await bench.succeeds(clone_vm(bench.cluster.context(), ADMIN, "web-1", order))
-        await Disaster(bench).delete("web-1")
+        await Disaster(bench).delete("web-1", purge=True)
         with pytest.raises(InUse, match=r"of overlay$"):
             await delete_image(bench, image)
-        await Disaster(bench).delete("overlay")
+        await Disaster(bench).delete("overlay", purge=True)
         assert await after_sweeps(bench) == [base_volume(image)]
 
         node = bench.cluster.nodes["node-2"]

@@ -14,6 +14,7 @@ import pytest
 
 from controlplane.commands.cluster.settings import SettingsPatch
 from controlplane.commands.expiry import ExpiryOrder
+from controlplane.commands.resources.images import DeleteImage
 from controlplane.features.backups.schemas import BackupQuery, NewBackup
 from controlplane.features.backups.services.backup_list import list_backups
 from controlplane.features.backups.services.backup_requests import back_up_vm
@@ -30,9 +31,12 @@ from shared.model import BootSpec, DiskSpec, Firmware, VmPhase, VmSpec
 from shared.parts.attachments import PoolFile
 from shared.parts.cluster.settings import DeletedVmPatch
 from shared.parts.hardware import HardwareSpec
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
+from shared.records.identity import Share
+from shared.records.images import Image
 from tests.sim.bench import ADMIN
 from tests.sim.client import Client, use
+from tests.sim.components.images import add_image, from_image
 from tests.sim.components.process import adopt_by_context
 from tests.sim.group_bench import GroupBench
 from tests.sim.kept_backups import write
@@ -118,6 +122,38 @@ def play(story: Callable[[Story], Awaitable[None]], begins: bool = True, **setti
             await bench.cluster.stop()
 
     run_virtual(main(), adopt_by_context)
+
+
+def test_a_deleted_image_stays_for_a_deleted_vm_and_goes_with_its_purge() -> None:
+    async def story(bench: Story) -> None:
+        context, replicas = bench.cluster.context(), bench.cluster.replicas.values()
+        image_id = await add_image(bench.cluster)
+        vm_id = await bench.create(disks=(from_image(),))
+
+        async def delete_both() -> None:
+            await bench.delete(vm_id)
+            await bench.until(lambda: vm_id not in context.state.vms)
+            await context.execute(DeleteImage(image_id=image_id, by=ADMIN.author))
+            await asyncio.sleep(20)
+            assert not context.state.images
+            assert all(image_id in replica.images.ids() for replica in replicas)
+
+        await delete_both()
+        await add_image(bench.cluster)  # It takes the name.
+        await bench.undelete(vm_id)
+        await bench.starts_as_it_was()
+        assert [origin.image for origin in bench.vm(NAME).origins] == [image_id]
+        assert context.state.find(Image, image_id).superseded
+        assert context.state.find(Share, image_id).tenants == ()
+
+        (newer,) = context.state.images.keys() - {image_id}
+        await context.execute(DeleteImage(image_id=newer, by=ADMIN.author))
+        await delete_both()
+        await bench.purge(vm_id)
+        await bench.until(lambda: not any(replica.images.ids() for replica in replicas))
+        assert not context.state.count(KeptImage)
+
+    play(story)
 
 
 def test_a_vm_that_a_person_deleted_returns_with_its_snapshot_and_its_last_writes() -> None:

@@ -6,7 +6,9 @@ import asyncio
 
 import pytest
 
+from controlplane.commands.cluster.record_copy import copy_of_deleted
 from controlplane.commands.cluster.settings import SettingsPatch
+from controlplane.commands.resources.images import DeleteImage
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.undelete.services import requests
 from controlplane.features.undelete.services.node_checks import UndeleteOrder, checked_undelete
@@ -182,6 +184,27 @@ def test_deletion_in_progress_ends_as_a_deleted_vm(has_ended: bool) -> None:
         assert not bench.unrecorded()
         await undelete(bench, vm)
         assert_whole(bench, vm, "last")
+
+    run(story)
+
+
+@pytest.mark.parametrize("is_backed_up", [False, True])
+def test_deleted_base_image_outlives_a_restore(is_backed_up: bool) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        image_id = await add_image(bench.cluster)
+        vm = await bench.create("db", SEED, disks=(from_image(),))
+        await delete(bench, vm)
+        await bench.cluster.context().execute(DeleteImage(image_id=image_id, by=ADMIN.author))
+        copy = copy_of_deleted(bench.state, bench.state.find(Deleted, vm.id))
+        assert [image.id for image in copy.images] == [image_id]
+        if is_backed_up:
+            await bench.back_up()
+
+        await restore(bench)
+
+        assert (bench.state.find(Image, image_id) is None) is is_backed_up
+        await undelete(bench, vm)
+        assert [origin.image for origin in bench.state.find(Vm, vm.id).origins] == [image_id]
 
     run(story)
 

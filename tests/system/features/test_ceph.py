@@ -87,13 +87,13 @@ def test_base_image_is_uploaded_once_and_deleted_with_its_image(cluster: CephLab
     assert cluster.checksum("two") == expected
     assert len(cluster.base_images()) == len(before) + 1
 
-    cluster.novacron("vm rm two --yes")
+    cluster.novacron("vm rm two --purge --yes")
     cluster.novacron("vm clone one copy")
-    cluster.novacron("vm rm one --yes")
+    cluster.novacron("vm rm one --purge --yes")
     assert "copy" in cluster.novacron("image rm other --yes", check=False)
     assert cluster.checksum("copy") == expected
 
-    cluster.novacron("vm rm copy --yes")
+    cluster.novacron("vm rm copy --purge --yes")
     cluster.novacron("image rm other --yes")
     wait_for(lambda: cluster.base_images() == before, "the base image to be deleted")
 

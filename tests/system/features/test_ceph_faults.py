@@ -88,7 +88,7 @@ def test_interrupted_upload_never_becomes_a_base_image(cluster: CephLab, victim:
         kill(cluster, victim, cluster.guest("db").node.name)
 
     assert cluster.checksum("db") == cluster.image_checksum
-    cluster.novacron("vm rm db --yes")
+    cluster.novacron("vm rm db --purge --yes")
     cluster.novacron(f"image rm {victim} --yes")
     wait_for(lambda: cluster.base_images() == before, "all copies of the image to be deleted")
 

@@ -6,11 +6,13 @@ from shared.messages import deleted
 from shared.parts.attachments import PoolFile
 from shared.parts.deletion import DeletionMark, KeptFiles, MarkState
 from shared.parts.expiry import Retention
-from shared.records.deleted import Deleted, PurgeCause
+from shared.records.deleted import Deleted, KeptImage, PurgeCause
+from shared.records.images import Image
 from shared.records.volumes import Volume
 from tests.worlds.samples.library import AT, LIBRARY
 from tests.worlds.samples.vm import VM
 
+_IMAGE = Image(id="image-1", name="base", created_at=AT, updated_at=AT)
 _FILE = PoolFile(pool="fast", name="vm-1-root.qcow2")
 _MARK = DeletionMark(id=VM.id, number=9, state=MarkState.DELETED)
 _KEPT = KeptFiles(files=(_FILE,), needed=((_FILE,),))
@@ -34,6 +36,7 @@ DELETED = (
         is_partly_measured=True,
         lost_pools=("slow",),
     ),
+    KeptImage(id=_IMAGE.id, image=_IMAGE),
     _MARK,
     deleted.ChangeMark(mark=_MARK, kept=_KEPT, domain_name=VM.id),
     deleted.MarkResult(

@@ -21,6 +21,7 @@ from controlplane.commands.network.vm_allocation import (
 from controlplane.commands.operations import UNDELETE, delete_unused_seeds, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import UNRECORDED_VM, holder_name
+from controlplane.commands.resources.kept_images import bring_back
 from controlplane.commands.resources.library import change_named
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.transaction import Author, Transaction
@@ -144,6 +145,7 @@ class UndeleteVm(Struct, frozen=True, kw_only=True, tag="undelete_vm"):
         vm = _stopped(transaction, deleted, self.name or deleted.name)
         if self.expiry is not None:
             vm = with_changed_expiry(transaction, vm, self.expiry)
+        notes += bring_back(transaction, deleted, self.by)
         vm = _with_images(transaction, _with_import_hold(transaction, vm, notes), notes)
         if vm.transit is None or vm.transit.given_up is None:  # else a reclaim connects them
             vm = _with_nics(transaction, vm, self.by, notes)

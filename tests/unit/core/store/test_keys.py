@@ -13,7 +13,7 @@ from shared.records.backups import BackupPlan, BackupSeries, BackupTarget, Vault
 from shared.records.cloud_init import SealedSeed, SshKey
 from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
-from shared.records.deleted import Deleted
+from shared.records.deleted import Deleted, KeptImage
 from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.event_sinks import EventSink
 from shared.records.federation import Cell, CellToken, HubCopy, HubKey, Membership
@@ -101,7 +101,7 @@ def test_every_record_lies_below_one_place_that_is_listed_at_a_takeover() -> Non
     known += [PriceList, LedgerHead, Positions, Backlog, DeadLetters]
     known += [SecurityGroup, Router, FloatingIp, LoadBalancer, ProtectedHosts, Pool, VmGroup]
     known += [VmSchedule, NodeHardware, Cell, CellToken, HubCopy, HubKey, Membership, Cloud]
-    known += [AdmissionRule, EventRule, Deleted, Peer, Departure]
+    known += [AdmissionRule, EventRule, Deleted, KeptImage, Peer, Departure]
     known += [Replication, RecoveryPlan, RecoveryMember, RecoverySource, MaintenanceRun]
     assert not set(below) - set(known), "add the new kind to this test"
     assert sorted(below, key=repr) == sorted(known, key=repr)

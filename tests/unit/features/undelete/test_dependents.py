@@ -87,9 +87,10 @@ async def test_owner_of_an_image_sees_only_the_number_of_other_tenants_vms(world
         change(world, deleted, vm=replace(deleted.vm, origins=origins))
     token = token_of(world, make_user(world, "ada", {"default": Role.OPERATOR}))
 
-    assert await notes(world, "images/base") == ["2 deleted VMs (secret, web-1) would be purged"]
+    stays = "its content would stay until the purge of"
+    assert await notes(world, "images/base") == [f"{stays} 2 deleted VMs (secret, web-1)"]
     assert await notes(world, "images/base", authorization=f"Bearer {token}") == [
-        "1 deleted VM (web-1) and 1 deleted VM or volume that you cannot see would be purged"
+        f"{stays} 1 deleted VM (web-1) and 1 deleted VM or volume that you cannot see"
     ]
 
 

@@ -13,8 +13,9 @@ from shared.parts.attachments import DiskOrigin
 from shared.parts.deletion import Deletion
 from shared.parts.expiry import Retention
 from shared.parts.pools import PoolLimits
-from shared.records.deleted import Deleted, PurgeCause
+from shared.records.deleted import Deleted, KeptImage, PurgeCause
 from shared.records.identity import Tenant
+from shared.records.images import Image
 from shared.runtime.ids import RANDOM_BITS, UNIQUE_LENGTH, base32hex
 from tests.worlds.core.tables import CELL, DATES, NOW, a_cluster, a_vm, restored_cluster, world_of
 
@@ -94,13 +95,17 @@ def over(image: str, *, copied: bool = False) -> dict[str, Any]:
         ({"tenant": "tenant-1"}, ""),
         ({"tenant": "tenant-2"}, "its tenant was deleted"),
         (over("image-1"), "its base image was deleted"),
+        (over("image-2"), ""),
+        (over("image-3"), "the tenant of its base image was deleted"),
         (over("image-1", copied=True), ""),
         ({"lost_pools": ("default",)}, "its node or its storage pool was removed"),
         ({"lost_pools": ("of-its-memory",)}, ""),
     ],
 )
 def test_orphan_has_lost_something_that_it_needs(fields, why) -> None:
-    world = world_of(a_cluster(), Tenant(id="tenant-1", name="acme", **DATES))
+    images = (Image(id=f"image-{n + 1}", name="i", tenant=f"tenant-{n}", **DATES) for n in (1, 2))
+    kept = (KeptImage(id=image.id, image=image) for image in images)
+    world = world_of(a_cluster(), Tenant(id="tenant-1", name="acme", **DATES), *kept)
     assert rules.why_orphaned(world.state, deleted("web", **fields)) == why
 
 
