@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from shared.records import images
+from tests.worlds.samples.cluster import CATALOG_ENTRY
 from tests.worlds.samples.containers import CONTAINER_IMAGE
-from tests.worlds.samples.library import AT, CATALOG_ENTRY, PROBLEM
+from tests.worlds.samples.library import AT, PROBLEM
 
 IMAGES = (
     images.Image(

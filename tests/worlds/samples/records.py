@@ -45,22 +45,14 @@ from shared.version import VERSION
 from tests.source_tree import ROOT
 from tests.worlds.samples.backups import BACKUPS
 from tests.worlds.samples.certificate import CERTIFICATE
+from tests.worlds.samples.cluster import CLUSTER, FAULTS, MACHINE, NODE_FIELDS
 from tests.worlds.samples.consoles import CONSOLES
 from tests.worlds.samples.deleted import DELETED
 from tests.worlds.samples.encryption import ENCRYPTION
 from tests.worlds.samples.federation import FEDERATION
 from tests.worlds.samples.history import HISTORY
 from tests.worlds.samples.images import IMAGES
-from tests.worlds.samples.library import (
-    AT,
-    CLUSTER,
-    FAULTS,
-    LIBRARY,
-    MACHINE,
-    NODE_FIELDS,
-    PROBLEM,
-    TRACE,
-)
+from tests.worlds.samples.library import AT, LIBRARY, PROBLEM, TRACE
 from tests.worlds.samples.maintenance import MAINTENANCE, MARK
 from tests.worlds.samples.peers import PEERS
 from tests.worlds.samples.policies import POLICIES

@@ -31,12 +31,7 @@ from tests.worlds.samples.containers import NEXT_IMAGE, PROGRAM
 from tests.worlds.samples.disk_moves import DISK_MOVE, PIVOT, PIVOT_REQUEST, PIVOT_RESULT
 from tests.worlds.samples.history import FIGURES, VM_ID
 from tests.worlds.samples.imports import OLD_SELF
-from tests.worlds.samples.library import (
-    ADOPTION,
-    AT,
-    PROBLEM,
-    TRACE,
-)
+from tests.worlds.samples.library import ADOPTION, AT, PROBLEM, TRACE
 from tests.worlds.samples.peers import COUNTERPART, DEPARTED, TRANSIT
 from tests.worlds.samples.schedules import MARKS
 from tests.worlds.samples.spec import SPEC

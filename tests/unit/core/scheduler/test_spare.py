@@ -23,7 +23,7 @@ from shared.parts.cpu_models import CpuSettings
 from shared.parts.placement_policies import SpareNodes
 from tests.worlds.core.lost_node import bound
 from tests.worlds.core.reconcilers import Term
-from tests.worlds.samples.library import CLUSTER
+from tests.worlds.samples.cluster import CLUSTER
 from tests.worlds.scheduler.cluster_text import make_vm
 from tests.worlds.scheduler.headroom import SETTINGS, a_node
 

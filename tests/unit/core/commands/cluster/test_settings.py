@@ -15,7 +15,7 @@ from tests.worlds.api.world import World, inventory, new_vm
 from tests.worlds.cli.fake_api import Cli, FakeApi
 from tests.worlds.cli.fixtures import api, cell, cli
 from tests.worlds.commands.cluster_settings import PATH, limits
-from tests.worlds.samples.library import CLUSTER
+from tests.worlds.samples.cluster import CLUSTER
 
 __all__ = ["api", "cell", "cli"]
 
