@@ -13,6 +13,7 @@ import hashlib
 import logging
 import secrets
 import socket
+from functools import partial
 from pathlib import Path
 
 from agent.relay.files import NOBODY, claim, holder, sweep, used_file
@@ -29,6 +30,9 @@ SERVE_MODULE = "agent.relay.serve"
 # A node receives a few VMs at once. The other places are for strangers, which leave within the time
 # for greetings; each process takes some 8 MB of its own.
 PROCESSES_MAX = 16
+# One address gets only so many places for connections that may be a stranger's, or one for each
+# admitted token.
+UNPROVEN_MAX = PROCESSES_MAX // 2
 # A node's incoming migrations are planned a few at a time; each process receives the whole list.
 ADMITTED_MAX = 64
 # A refused connection costs the start of a process, so its place stays empty for this long.
@@ -47,6 +51,8 @@ class RelayListener:
         self._spawner = spawner
         self._admitted: dict[str, Admitted] = {}
         self._places = asyncio.Semaphore(PROCESSES_MAX)
+        # The addresses of connections that have a place, and are too young to be surely admitted.
+        self._unproven: dict[object, str] = {}
         self._listening: socket.socket | None = None
         self._spare: SpareProcess | None = None
         settings.directory.mkdir(parents=True, exist_ok=True, mode=0o700)
@@ -74,7 +80,11 @@ class RelayListener:
             try:
                 connection, address = await loop.sock_accept(self._listening)
                 with connection:
-                    self._hand_over(connection, address[0])
+                    if self._has_its_share(address[0]):
+                        self._places.release()
+                        await asyncio.sleep(0)  # neither call above waits during a flood
+                    else:
+                        self._hand_over(connection, address[0])
             except OSError as error:
                 log.warning("cannot accept a relay connection", extra={"reason": str(error)})
                 loop.call_later(ACCEPT_PAUSE_S, self._places.release)
@@ -128,12 +138,21 @@ class RelayListener:
         if self._spare is not None:
             self._spare.close()
 
+    def _has_its_share(self, address: str) -> bool:
+        held = sum(each == address for each in self._unproven.values())
+        return held >= max(UNPROVEN_MAX, len(self._admitted))
+
     def _hand_over(self, connection: socket.socket, address: str) -> None:
+        place = object()
+        self._unproven[place] = address
+        # By then, a process has ended unless its peer had a token.
+        proven_s = 2 * self._settings.greeting_limit_s + REFUSED_PAUSE_S
+        asyncio.get_running_loop().call_later(proven_s, self._unproven.pop, place, None)
         if not self._admitted:
             log.info(
                 "refused a relay connection: no migration is expected", extra={"address": address}
             )
-            self._free_place(after_refusal=True)
+            self._on_exit(place, status=1)
             return
         settings = self._settings
         order = ServeOrder(
@@ -147,16 +166,16 @@ class RelayListener:
             files_socket=str(settings.files_socket),
         )
         data, descriptor = encode(order), connection.fileno()
-        if self._spare is None or not self._spare.hand_over(data, descriptor, self._on_exit):
-            self._spawner.spawn(
-                SERVE_MODULE, address, data, connection=descriptor, ended=self._on_exit
-            )
+        ended = partial(self._on_exit, place)
+        if self._spare is None or not self._spare.hand_over(data, descriptor, ended):
+            self._spawner.spawn(SERVE_MODULE, address, data, connection=descriptor, ended=ended)
 
-    def _on_exit(self, status: int) -> None:
-        self._free_place(after_refusal=status != 0)
-
-    def _free_place(self, *, after_refusal: bool) -> None:
-        if after_refusal:
-            asyncio.get_running_loop().call_later(REFUSED_PAUSE_S, self._places.release)
+    def _on_exit(self, place: object, status: int) -> None:
+        if status != 0:
+            asyncio.get_running_loop().call_later(REFUSED_PAUSE_S, self._free, place)
         else:
-            self._places.release()
+            self._free(place)
+
+    def _free(self, place: object) -> None:
+        self._unproven.pop(place, None)
+        self._places.release()

@@ -201,6 +201,27 @@ async def test_silent_client_is_disconnected_and_frees_its_place(
         await world.until_none_is_left()
 
 
+async def test_one_address_cannot_take_all_places(
+    world: RelayWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(relay_listener, "PROCESSES_MAX", 2)
+    monkeypatch.setattr(relay_listener, "UNPROVEN_MAX", 1)
+    relays = world.relays(world.settings(DESTINATION, greeting_limit_s=600.0))
+    async with serving(relays) as world.port:
+        token = await relays.admit(NAME, SOURCE)
+        (_, first), (refused, second) = [
+            await asyncio.open_connection("127.0.0.1", world.port, local_addr=("127.0.0.2", 0))
+            for _ in range(2)
+        ]
+
+        assert await asyncio.wait_for(the_rest(refused), 20) == b""
+        assert await Peer(world.port, world.tls[SOURCE]).is_let_through(greeting(token))
+
+        first.close()
+        second.close()
+        await world.until_none_is_left()
+
+
 async def test_processes_are_bounded(world: RelayWorld, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(relay_listener, "PROCESSES_MAX", 2)
     relays = world.relays(world.settings(DESTINATION, greeting_limit_s=2.0))
