@@ -1,7 +1,8 @@
-"""The role turns a node's bridge firewall on, and the confined agent reports it."""
+"""The role turns a node's bridge firewall on, and both firewalls outlast a flush."""
 
 from __future__ import annotations
 
+import shlex
 from pathlib import Path
 
 import pytest
@@ -10,11 +11,18 @@ from tests.lab.containers.full_lab import FullLab
 from tests.lab.containers.site import Site
 from tests.lab.link import wait_until
 from tests.release.kept import put_archives
+from tests.source_tree import ROOT
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 UNIT = "novacron-bridge-firewall"
 OUR_RULES = "iptables -S | grep -c 'comment novacron' || true"
+BINDING = """\
+<filterbinding>
+  <owner><name>guest</name><uuid>7f3c9f0e-3c43-4f1f-8f5b-0d5a1f6f3c11</uuid></owner>
+  <portdev name='port'/><mac address='52:54:00:00:00:01'/><filterref filter='no-mac-spoofing'/>
+</filterbinding>
+"""
 
 
 def test_role_turns_the_bridge_firewall_on_and_it_outlasts_a_flush(tmp_path: Path) -> None:
@@ -50,3 +58,36 @@ def test_role_turns_the_bridge_firewall_on_and_it_outlasts_a_flush(tmp_path: Pat
         site.play("site", "--tags", "agent").checked()
         assert node.attempt(f"systemctl is-enabled {UNIT}").stdout.strip() == "disabled"
         assert node.run(OUR_RULES) == rules
+
+
+def test_nodes_firewall_restores_itself_and_anti_spoofing_after_a_flush() -> None:
+    unit = (ROOT / "ansible/roles/agent/templates/novacron-firewall.service.j2").read_text()
+    files = {
+        "/etc/systemd/system/novacron-firewall.service": unit,
+        "/etc/novacron/firewall.nft": "table inet novacron {}\n",
+        "/etc/novacron/firewall-bridges.nft": "table bridge novacron {}\n",
+        "/root/binding.xml": BINDING,
+    }
+    with FullLab(1) as lab:
+        (node,) = lab.nodes
+
+        def is_protected() -> bool:
+            rules = node.run("nft list ruleset")
+            wanted = ("table inet novacron ", "table bridge novacron ", "chain libvirt-I-port")
+            return all(each in rules for each in wanted)
+
+        for path, text in files.items():
+            node.run(f"mkdir -p /etc/novacron && printf %s {shlex.quote(text)} >{path}")
+        node.run("systemctl daemon-reload && systemctl start libvirtd novacron-firewall")
+        node.run("ip link add port type veth peer name guest")
+        node.run("virsh nwfilter-binding-create /root/binding.xml")
+        wait_until(is_protected, "the rules")
+
+        # The table of the watchdog may be back first.
+        node.run("nft 'flush ruleset; add table inet novacron_watchdog'")
+        wait_until(is_protected, "the rules after a flush", limit_s=60)
+        node.run("systemctl restart nftables")
+        wait_until(is_protected, "the rules after a restart of nftables", limit_s=60)
+
+        node.run("systemctl stop novacron-firewall")
+        assert "table inet novacron\n" not in node.run("nft list tables") + "\n"
