@@ -192,13 +192,15 @@ class NetworksResource(Resource):
         router: str | UnsetType | None = UNSET,
         dns: Sequence[str] | UnsetType = UNSET,
         closed: Sequence[str] | UnsetType = UNSET,
+        drop_tags: bool | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> NetworkView:
-        """Change a network's DNS servers, router or closed subnets.
+        """Change a network's DNS servers, router, closed subnets or VLAN tags.
 
         ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
         new NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the
-        closed subnets of an outside network.
+        closed subnets of an outside network. ``drop_tags``: new NICs of a network that
+        ``passes_all_tags`` can no longer send VLAN tags; this cannot be undone.
 
         ``PATCH /api/v1/networks/{network}``
         """
@@ -206,7 +208,7 @@ class NetworksResource(Resource):
             "PATCH",
             f"/api/v1/networks/{segment(network)}",
             None,
-            {"router": router, "dns": dns, "closed": closed},
+            {"router": router, "dns": dns, "closed": closed, "drop_tags": drop_tags},
             **options,
         ).decode(NetworkView)
 
@@ -217,12 +219,14 @@ class NetworksResource(Resource):
         router: str | UnsetType | None = UNSET,
         dns: Sequence[str] | UnsetType = UNSET,
         closed: Sequence[str] | UnsetType = UNSET,
+        drop_tags: bool | UnsetType = UNSET,
     ) -> NetworkView:
         """Return what ``update`` would do, and change nothing.
 
         ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
         new NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the
-        closed subnets of an outside network.
+        closed subnets of an outside network. ``drop_tags``: new NICs of a network that
+        ``passes_all_tags`` can no longer send VLAN tags; this cannot be undone.
 
         ``PATCH /api/v1/networks/{network}``
         """
@@ -230,5 +234,5 @@ class NetworksResource(Resource):
             "PATCH",
             f"/api/v1/networks/{segment(network)}",
             {"dry_run": True},
-            {"router": router, "dns": dns, "closed": closed},
+            {"router": router, "dns": dns, "closed": closed, "drop_tags": drop_tags},
         ).decode(NetworkView)

@@ -73,7 +73,7 @@ ROUTES: tuple[Route, ...] = (
     patch(
         "/networks/{network}",
         change_network,
-        "Change a network's DNS servers, router or closed subnets",
+        "Change a network's DNS servers, router, closed subnets or VLAN tags",
         or_permission=NETWORKS.writes_own,
     ),
     post(

@@ -142,6 +142,7 @@ def create_network(
 @click.option("--no-dns", is_flag=True, help="Remove the DNS servers.")
 @_closed_option
 @click.option("--no-closed", is_flag=True, help="Remove all closed subnets.")
+@click.option("--drop-tags", is_flag=True, help="Drop the VLAN tags of new NICs; cannot be undone.")
 @output_option
 @pass_invocation
 def set_network(
@@ -153,9 +154,10 @@ def set_network(
     no_dns: bool,
     closed: tuple[str, ...],
     no_closed: bool,
+    drop_tags: bool,
     form: str | None,
 ) -> None:
-    """Change a network's DNS servers, router or closed subnets.
+    """Change a network's DNS servers, router, closed subnets or VLAN tags.
 
     Existing guests get new DNS servers only by DHCP in an overlay network. --closed replaces all
     earlier closed subnets.
@@ -165,11 +167,12 @@ def set_network(
         if values and clear:
             raise click.UsageError(f"--{field} and --no-{field} are mutually exclusive")
         patch |= {field: list(values)} if values or clear else {}
-    path = path_of("networks", name)
-    answer = changes.patch_object(
-        invocation, path, patch, "--router, --no-router, --dns, --no-dns, --closed or --no-closed"
-    )
+    patch |= {"drop_tags": True} if drop_tags else {}
+    options = "--router, --no-router, --dns, --no-dns, --closed, --no-closed or --drop-tags"
+    answer = changes.patch_object(invocation, path_of("networks", name), patch, options)
     changes.show_changed(output, answer, NetworkView, _summary)
+    if drop_tags and output.form is Format.TABLE and answer.decode(NetworkView).vms:
+        invocation.terminal.tell("existing NICs keep passing tags: novacron doctor lists their VMs")
 
 
 def _table(networks: Sequence[NetworkView], _: datetime) -> Table:

@@ -24,8 +24,9 @@ from controlplane.commands.reservations import (
 )
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.shared_objects import usable
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.errors import FieldError
-from shared.model import DiskSpec, NicSpec, VmSpec
+from shared.model import DEFAULT_TENANT, DiskSpec, NicSpec, VmSpec
 from shared.parts.attachments import DiskOrigin, NatFacts, Port, bare_address
 from shared.parts.ovn import OVN_NICS_MAX, OvnPort
 from shared.parts.spec_parts import Cdrom
@@ -158,13 +159,7 @@ def plain_port(
         message = f"is used by {reserved_by(library, tenant, found[0])}"
         faults.append(FieldError(f"{pointer}/mac", "duplicate", message))
     if network is None:
-        if nic.address is not None:
-            message = (
-                f"network {nic.network!r} cannot assign addresses, because it has no record with "
-                "a subnet: an administrator can create one (novacron network create)"
-            )
-            faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
-        return Port(network=nic.network, mac=mac)
+        return _port_without_record(library, tenant, nic, mac, pointer, faults)
     address = None
     if network.subnet is not None:
         in_use = {(p.network_key, bare_address(p.address)) for p in others if p.address is not None}
@@ -190,6 +185,21 @@ def plain_port(
         dhcp6=network.dhcp6,
         ovn=_ovn_port(network, vm_id, mac),
     )
+
+
+def _port_without_record(
+    library: Library, tenant: str, nic: NicSpec, mac: str, pointer: str, faults: list[FieldError]
+) -> Port:
+    """Return a port in a network that only the nodes' configurations name."""
+    if nic.address is not None:
+        message = (
+            f"network {nic.network!r} cannot assign addresses, because it has no record with "
+            "a subnet: an administrator can create one (novacron network create)"
+        )
+        faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
+    # Like a trunk, tags are only for the tenant ``default``. Agents of 0.7 lack the filter.
+    drops_tags = tenant != DEFAULT_TENANT and has_level(library, REVIEW_LEVEL)
+    return Port(network=nic.network, mac=mac, drops_tags=drops_tags)
 
 
 def too_many_ovn_nics(library: Library, new: Sequence[Port], pointer: str) -> Iterator[FieldError]:

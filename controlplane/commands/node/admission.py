@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.replacement import NO_STATE, check_replacement, has_state_of
 from controlplane.commands.transaction import Author, Transaction
-from controlplane.commands.upgrade import HARDWARE_LEVEL, require_level
+from controlplane.commands.upgrade import HARDWARE_LEVEL, REVIEW_LEVEL, has_level, require_level
 from shared.errors import Conflict, Forbidden, NotFound, StateConflict, Unauthenticated
 from shared.records.admission import Admission, JoinToken
 from shared.records.backups import Vault
@@ -154,6 +154,7 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
             key_sha256=self.key_sha256,
             token=token.id,
             created_at=transaction.now,
+            revoked_until=None if known is None else known.revoked_until,
         )
         transaction.put(admission)
         by = Author(f"join:{token.id}")
@@ -263,6 +264,8 @@ def revoke_certificates(transaction: Transaction, name: str, reason: str) -> Non
         # It came with a certificate of ``novacron init``, which has no record.
         address = "" if node is None else node.address
         known = Admission(id=name, address=address, approved=False, created_at=transaction.now)
+    if known.expires_at is not None and has_level(transaction, REVIEW_LEVEL):
+        known = replace(known, revoked_until=known.expires_at)
     transaction.put(
         replace(
             known,

@@ -1,4 +1,4 @@
-"""Creates networks, and deletes unused ones."""
+"""Creates networks, makes old ones drop VLAN tags, and deletes unused ones."""
 
 from __future__ import annotations
 
@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import outside_users, ranges_overlap
-from controlplane.commands.resources.library import delete_named, make_named
+from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
     HARDWARE_LEVEL,
@@ -22,6 +22,7 @@ from shared.records.networks import Network
 from shared.records.vm_groups import GroupVersion, VmGroup
 
 TRUNKS = "VLAN trunks"
+DROPPING_TAGS = "networks that drop VLAN tags"
 
 
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
@@ -44,6 +45,24 @@ class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
         # Agents of 0.7 lack the filter, so a guest with it could not migrate to their nodes.
         drops_tags = self.network.passes_all_tags and has_level(transaction, REVIEW_LEVEL)
         return make_named(transaction, replace(self.network, drops_tags=drops_tags), self.by)
+
+
+class DropNetworkTags(Struct, frozen=True, kw_only=True, tag="drop_network_tags"):
+    """Makes a network's new NICs drop tags, and returns its id. Existing guests may rely on them.
+
+    Raises NotFound, UpgradeUnfinished, ValidationFailed.
+    """
+
+    network_id: str
+    by: Author
+
+    def decide(self, transaction: Transaction) -> str:
+        require_level(transaction, REVIEW_LEVEL, DROPPING_TAGS)
+        network = transaction.resource(Network, self.network_id)
+        if not (network.passes_all_tags or network.drops_tags):
+            message = f"network {network.name!r} does not pass all VLAN tags"
+            raise ValidationFailed((FieldError("/drop_tags", "not_allowed", message),))
+        return change_named(transaction, "network", replace(network, drops_tags=True), self.by)
 
 
 def reserved_range_faults(outside: Iterable[Network], new: Network) -> Iterator[FieldError]:

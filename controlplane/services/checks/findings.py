@@ -17,6 +17,7 @@ from controlplane.services.checks.control_plane import (
 )
 from controlplane.services.checks.hardware import check_hardware
 from controlplane.services.checks.key_expiry import check_key_ends
+from controlplane.services.checks.networks import check_tags
 from controlplane.services.checks.nodes import (
     check_admissions,
     check_clocks,
@@ -202,6 +203,7 @@ async def _cell(context: Context, principal: Principal) -> list[Issue]:
         *check_machines(nodes, now),
         *check_hardware(state),
         *check_pools(state, nodes),
+        *check_tags(state),
         *check_cpu_models(settings, has_guests=any(map(_has_own_guest, vms))),
         *_restarts(settings),
         *await _losses(context, principal),

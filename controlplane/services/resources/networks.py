@@ -12,9 +12,11 @@ from controlplane.commands.network.routing import ROUTERS, unknown_router
 from controlplane.commands.network.vm_allocation import ADDRESSES_MAX
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.networks import (
+    DROPPING_TAGS,
     TRUNKS,
     CreateNetwork,
     DeleteNetwork,
+    DropNetworkTags,
     reserved_range_faults,
 )
 from controlplane.commands.resources.outside_networks import (
@@ -119,7 +121,7 @@ async def create_network(context: Context, principal: Principal, new: NewNetwork
 async def change_network(
     context: Context, principal: Principal, reference: str, patch: NetworkPatch
 ) -> NetworkView:
-    """Change a network's DNS servers, router or closed subnets, and return it.
+    """Change a network's DNS servers, router, closed subnets or VLAN tags, and return it.
 
     Raises Forbidden, NotFound, ValidationFailed, InUse, UpgradeUnfinished, and what committing
     raises.
@@ -128,7 +130,14 @@ async def change_network(
     network = find_item(context, principal, NETWORKS, reference).record
     router = None if patch.router is UNSET else patch.router or ""
     command: Command[str]
-    if patch.closed is not UNSET:
+    if patch.drop_tags:
+        authorize(principal, NETWORKS.writes)
+        require_level(context.state, REVIEW_LEVEL, DROPPING_TAGS)
+        if patch != NetworkPatch(drop_tags=True):
+            message = "cannot be combined with other changes"
+            raise ValidationFailed((FieldError("/drop_tags", "not_allowed", message),))
+        command = DropNetworkTags(network_id=network.id, by=principal.author)
+    elif patch.closed is not UNSET:
         command = _close_command(context, principal, network, patch, patch.closed)
     elif patch.dns is not UNSET:
         _check_dns(principal, network, patch.dns)
@@ -138,7 +147,8 @@ async def change_network(
     elif router is not None:
         command = RouteNetwork(network_id=network.id, router=router, by=principal.author)
     else:
-        raise ValidationFailed((FieldError("", "missing", "specify router, dns or closed"),))
+        message = "specify router, dns, closed or drop_tags"
+        raise ValidationFailed((FieldError("", "missing", message),))
     view = item_after(context, NETWORKS, await context.execute(command))
     return _narrowed(context, principal, view)
 

@@ -4874,19 +4874,21 @@ export interface NetworkList {
 /**
  * `router`: the router of an overlay network; null detaches it. `dns`: the servers for new NICs,
  * and for guests that use DHCP in an overlay network. `closed` replaces the closed subnets of an
- * outside network.
+ * outside network. `drop_tags`: new NICs of a network that `passes_all_tags` can no longer send
+ * VLAN tags; this cannot be undone.
  */
 export interface NetworkPatchInput {
   router?: string | null;
   dns?: string[];
   closed?: string[];
+  drop_tags?: boolean;
 }
 
 /**
  * `vms` counts the VMs with a NIC in the network; `nodes` are the names of the nodes that have
  * it. Only an `overlay` network has a `tenant`, an `mtu` and a `router`, and only an outside
  * network an `uplink` and `closed` subnets. `reaches` names the other networks in the VLANs of a
- * `trunk`, for callers with cluster-wide access. `passes_all_tags`: guests can send into the
+ * `trunk`, for callers with cluster-wide access. `passes_all_tags`: new NICs can send into the
  * other VLANs of the bridge, as in unguarded networks from before 0.8. In the dry run of a
  * deletion, `notes` name the deleted VMs that it affects.
  */

@@ -140,6 +140,10 @@ def test_closed_subnets_are_set_shown_and_removed(admin):
     assert "closed" not in admin.does("network set public --no-closed")
 
 
+def test_only_a_network_that_passes_all_tags_can_drop_them(admin):
+    assert "does not pass all VLAN tags" in admin.fails(1, "network set public --drop-tags")
+
+
 def test_dns_servers_of_a_network_change_with_or_without_its_router(admin):
     def settings():
         seen = json.loads(admin.does("network show app -o json"))

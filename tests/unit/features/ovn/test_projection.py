@@ -7,6 +7,7 @@ from datetime import timedelta
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.node.admission import Enrol, MakeJoinToken, RevokeNode
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
 from controlplane.commands.vm.nics import AddNic
 from controlplane.features.ovn.checks import check_ovn
@@ -319,6 +320,30 @@ def test_faulty_uplink_and_full_conntrack_table_are_findings(world):
     uplink, conntrack = world.issues()
     assert uplink.detail == "cannot be a gateway for uplink dmz: bridge br1 is down"
     assert (uplink.code, conntrack.code) == ("node_uplink_fault", "node_conntrack_high")
+
+
+def test_name_that_is_enrolled_again_is_a_finding_until_the_revoked_certificate_expires(world):
+    def enrol(token):
+        world.apply(
+            MakeJoinToken(
+                id=token, sha256="", nodes=(), needs_approval=False, lifetime_s=60, by=USER
+            )
+        )
+        until, keys = world.clock.now() + timedelta(days=7), {"key_sha256": token, "serial": token}
+        world.apply(Enrol(token_id=token, name="n7", address="10.0.0.7", expires_at=until, **keys))
+
+    def names():
+        return [each.name for each in world.issues() if each.code == "ovn_accepts_revoked"]
+
+    enrol("first")
+    world.apply(RevokeNode(name="n7", reason="stolen", by=USER))
+    world.serve(OvnState.SERVING)
+    assert names() == []
+    world.age(days=6)
+    enrol("second")
+    assert names() == ["n7"]
+    world.age(days=1)
+    assert names() == []
 
 
 def test_nodes_and_followers_that_do_not_follow_are_findings(world):

@@ -39,7 +39,7 @@ NO_VM_CHANGE = """
     end_sign_ons end_silence end_trusts enrol enrol_vault fail_image finalize_upgrade forget_backup
     index_backups join_hub leave_hub make_join_token move_backup_target note_copy
     note_event_sink_test note_failed_delivery_test note_key_uses note_power_check note_route_test
-    note_trusted_cas close_subnets
+    note_trusted_cas close_subnets drop_network_tags
     create_recovery_plan change_recovery_plan delete_recovery_plan forget_boots note_continuation
     change_peer create_peer_token link_peer note_peer_cas record_seed_read use_peer_token
     note_webhook_test note_wrong_code open_program_session open_session protect_image protect_volume

@@ -13,6 +13,7 @@ from controlplane.features.ovn.projection import wiring_of
 from controlplane.features.ovn.router_rows import add_router
 from controlplane.features.ovn.rows import RowSet, row_uuid
 from controlplane.features.ovn.wiring import LogicalRouter
+from controlplane.features.routers.checks import _nothing_closed
 from controlplane.features.routers.commands.load_balancers import NoteBackendHealth
 from shared.model import Vm
 from shared.parts.ovn import OvnService, OvnState
@@ -121,6 +122,25 @@ async def test_only_cluster_roles_see_and_choose_gateways(world: RoutingApiWorld
     await world.call("PATCH routers/edge", {"gateway": "n1"}, status=403)
     own = await world.call("POST routers", {"name": "own", "outside": "public"}, by="default")
     assert (own["gateways"], own["problem"]) == (["n1"], "")
+
+
+async def test_doctor_warns_while_nothing_is_closed_to_tenants(world: RoutingApiWorld) -> None:
+    def open_networks() -> list[str]:
+        issues = _nothing_closed(world.state)
+        return [each.name for each in issues]
+
+    findings = (await world.call("GET findings", by="default"))["items"]
+    (found,) = (each for each in findings if each["code"] == "network_nothing_closed")
+    assert "network set public --closed" in found["remedy"]
+    await world.call("PATCH networks/public", {"closed": ["10.0.8.0/24"]}, by="default")
+    assert open_networks() == []
+
+    await world.call("PATCH networks/public", {"closed": []}, by="default")
+    assert open_networks() == ["public"]
+    await world.call("PATCH networks/app", {"router": None})
+    await world.call("DELETE routers/edge")
+    await world.call("POST routers", {"name": "own", "outside": "public"}, by="default")
+    assert open_networks() == []
 
 
 async def test_stopped_gateway_service_is_shown_with_its_remedy(world: RoutingApiWorld) -> None:

@@ -8,6 +8,7 @@ from msgspec.structs import replace
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.commands.vm.adoption import plugged
+from controlplane.services.checks.networks import check_tags
 from controlplane.services.spec.os_presets import setup_nics
 from shared.errors import UpgradeUnfinished
 from shared.messages.foreign_domains import ForeignNic
@@ -137,6 +138,50 @@ async def test_unguarded_network_drops_tags_unless_it_is_a_trunk_or_older(
     (port,) = (await world.create("router", "open", by=ADMIN)).ports
     view = await world.call("GET networks/open", by=ADMIN)
     assert (port.drops_tags, view["passes_all_tags"]) == (drops, passes_all)
+
+
+@pytest.mark.parametrize(
+    ("tenant", "is_finalized", "drops"),
+    [("red", True, True), ("red", False, False), (ADMIN, True, False)],
+)
+async def test_only_the_default_tenant_sends_tags_in_a_network_without_a_record(
+    world: OvnApiWorld, tenant: str, is_finalized: bool, drops: bool
+) -> None:
+    world.join("n1", networks=("plain",))
+    if not is_finalized:
+        world.before_finalizing()
+    (port,) = (await world.create("web", "plain", by=tenant)).ports
+    assert port.drops_tags is drops
+
+
+async def test_old_network_drops_the_tags_of_new_nics_and_doctor_names_the_others(
+    world: OvnApiWorld,
+) -> None:
+    def warnings() -> list[tuple[str, bool]]:
+        return [(each.own, "--drop-tags" in each.remedy) for each in check_tags(world.state)]
+
+    cluster, request, drop = world.state.cluster(), "PATCH networks/open", {"drop_tags": True}
+    world.state.put(replace(cluster, schema_level=TOPOLOGY_LEVEL), world.state.revision)
+    await world.bridged("open", guarded=False)
+    await world.create("firewall", "open", by=ADMIN)
+    await world.create("web", "open")
+    assert (await world.call(request, drop, by=ADMIN, status=409))["code"] == "upgrade_unfinished"
+    assert warnings() == []
+    world.state.put(cluster, world.state.revision)
+    assert warnings() == [(": web", True)]
+    findings = (await world.call("GET findings", by=ADMIN))["items"]
+    assert "network_passes_tags" in {each["code"] for each in findings}
+
+    await world.call(request, drop, status=403)
+    assert "/drop_tags" in await world.faults(request, drop | {"dns": []}, by=ADMIN)
+    assert "/drop_tags" in await world.faults("PATCH networks/fw", drop, by=ADMIN)
+    assert not (await world.call(request, drop, by=ADMIN))["passes_all_tags"]
+    assert (await world.create("new", "open")).ports[0].drops_tags
+    assert warnings() == [(": firewall, web", False)]
+
+    await world.call("DELETE vms/web/nics/open")
+    await world.call("POST vms/web/nics", {"network": "open"})
+    assert warnings() == [(": firewall", False)]
 
 
 async def test_trunk_waits_for_the_finalized_upgrade(world: OvnApiWorld) -> None:

@@ -85,7 +85,12 @@ export const NETWORK = {
     if (row.uplink) return [{ label: "Set closed subnets…", not, run: () => setClosed(row) }];
     const router = { label: "Set router…", not, run: () => setRouter(row) };
     const dns = { label: "Set DNS servers…", not, run: () => setDns(row) };
-    return [...(row.overlay ? [router] : []), ...(row.subnet ? [dns] : [])];
+    const tags = { label: "Drop VLAN tags…", not, run: () => dropTags(row) };
+    return [
+      ...(row.overlay ? [router] : []),
+      ...(row.subnet ? [dns] : []),
+      ...(row.passes_all_tags ? [tags] : []),
+    ];
   },
   lost: (row) =>
     `A network can be deleted only if no ${row.uplink ? "router or floating IP uses" : "VM is connected to"} it.${row.overlay ? "" : " The bridges on the nodes are not removed."}`,
@@ -163,6 +168,20 @@ function setDns({ id, name, dns }) {
     fields: [{ name: "dns", label: "DNS servers", hint }],
     send: (values, key) =>
       send("PATCH", `/networks/${segment(id)}`, { dns: listOf(values.dns) }, { key }),
+  });
+}
+
+/** @param {NetworkView} network */
+function dropTags({ id, name }) {
+  const label = "Drop the VLAN tags of new NICs";
+  const hint = "cannot be undone; existing NICs pass tags until you replace them";
+  openForm({
+    title: `VLAN tags of ${name}`,
+    verb: "Save",
+    values: { drop_tags: true },
+    fields: [{ name: "drop_tags", label, type: "check", hint }],
+    send: (values, key) =>
+      send("PATCH", `/networks/${segment(id)}`, { drop_tags: !!values.drop_tags }, { key }),
   });
 }
 
