@@ -119,7 +119,7 @@ class ReplicaProcess:
         self.data_dir = self.directory / "data"
         self.config_file = self.directory / "controlplane.toml"
         self._leads = leads
-        self._environment = dict(environment or {"PATH": os.environ["PATH"]})
+        self.environment = dict(environment or {"PATH": os.environ["PATH"]})
         self._port = api_port
         self._process: subprocess.Popen[bytes] | None = None
         self.config_file.write_text(tomli_w.dumps(self._config(settings or {})))
@@ -166,7 +166,7 @@ class ReplicaProcess:
                 stdout=log,
                 stderr=log,
                 cwd=ROOT,
-                env=self._environment,
+                env=self.environment,
                 start_new_session=True,
             )
 

@@ -119,7 +119,7 @@ async def simulated_agent(
     driver, dialler = SimulatedDriver(node, clock, SlowCalls()), Dialler(tls, rng)
     downloads = DownloadStateFiles(state_dir / "images")
     agent = Agent(
-        _facts(node),
+        facts_of(node),
         tuple(replicas),
         AgentPorts(
             hypervisor=driver,
@@ -173,7 +173,7 @@ async def simulated_agent(
             raise end
 
 
-def _facts(node: WitnessNode) -> NodeFacts:
+def facts_of(node: WitnessNode) -> NodeFacts:
     return NodeFacts(
         name=node.name,
         address="127.0.0.1",

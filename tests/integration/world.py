@@ -107,6 +107,7 @@ async def new_world(
     *,
     etcd_options: tuple[str, ...] = (),
     etcd_programs: Path = DEBIAN,
+    environment: dict[str, str] | None = None,
 ) -> AsyncIterator[World]:
     """Start everything; all of it is gone when the context is left."""
     async with AsyncExitStack() as stack:
@@ -114,6 +115,6 @@ async def new_world(
             EtcdCluster(options=etcd_options, programs=etcd_programs)
         )
         cell = stack.enter_context(Cell(etcd.endpoints))
-        replica = stack.enter_context(ReplicaProcess(cell, settings=settings))
+        replica = stack.enter_context(ReplicaProcess(cell, "r1", settings, environment=environment))
         api = await stack.enter_async_context(Api(replica.api_url, cell, cell.token))
         yield World(etcd, cell, replica, api)

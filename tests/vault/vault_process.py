@@ -44,9 +44,12 @@ WORK_LIMIT_S = 60.0
 A = TypeVar("A")
 
 
-def start_vault(config: Path, port: int, address: str = "127.0.0.1") -> subprocess.Popen[bytes]:
+def start_vault(
+    config: Path, port: int, address: str = "127.0.0.1", environment: dict[str, str] | None = None
+) -> subprocess.Popen[bytes]:
     """Start a vault with a configuration, and return once it accepts connections."""
-    process = subprocess.Popen((sys.executable, "-m", "vault", "--config", str(config)), cwd=ROOT)
+    command = (sys.executable, "-m", "vault", "--config", str(config))
+    process = subprocess.Popen(command, cwd=ROOT, env=environment)
     deadline_s = time.monotonic() + START_LIMIT_S
     while True:
         assert process.poll() is None, "the vault has ended"

@@ -11,14 +11,16 @@ from pathlib import Path
 from tests.source_tree import ROOT
 
 
-async def command(config: Path, *words: str, given: str = "") -> tuple[int | None, str]:
+async def command(
+    config: Path, *words: str, given: str = "", environment: dict[str, str] | None = None
+) -> tuple[int | None, str]:
     process = await asyncio.create_subprocess_exec(
         *(sys.executable, "-m", "vault", "--config", str(config), *words),
         stdin=PIPE,
         stdout=PIPE,
         stderr=PIPE,
         cwd=ROOT,
-        env={"PATH": os.environ["PATH"]},
+        env=environment or {"PATH": os.environ["PATH"]},
     )
     output, errors = await process.communicate(given.encode())
     return process.returncode, (output + errors).decode()
