@@ -15,11 +15,19 @@ VERSION = "0.7.0"
 # Of what it stores in etcd.
 SCHEMA_LEVEL = 6
 ARCHIVE = Path(__file__).parent / "data" / "previous_release" / f"novacron-{VERSION}.zip"
+# What builds its Debian package. Apart, because its package `tests` would hide the present one.
+PACKAGING = ARCHIVE.with_stem(f"{ARCHIVE.stem}-packaging")
 
 
-def unpack(directory: Path) -> Path:
+def unpack_with_packaging(directory: Path) -> Path:
+    """Return the root of a tree that builds the release's Debian package with its own code."""
+    unpack(directory, PACKAGING)
+    return unpack(directory)
+
+
+def unpack(directory: Path, file: Path = ARCHIVE) -> Path:
     """Unpack the release's source below ``directory`` and return its root."""
-    with zipfile.ZipFile(ARCHIVE) as archive:
+    with zipfile.ZipFile(file) as archive:
         archive.extractall(directory)
         # Python writes links as files that have their targets as text.
         for member in archive.infolist():

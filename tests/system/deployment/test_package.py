@@ -1,13 +1,16 @@
 """Follows the Debian package from installation to purge, under a guest that must keep running.
 
-The server has no compiler and no route out, and the user has only sudo.
+Another guest runs from the previous release's package to this one, back, and forward again. The
+server has no compiler and no route out, and the user has only sudo.
 """
 
 from __future__ import annotations
 
 import json
+import shlex
 import shutil
 import time
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +21,7 @@ from sdk.views.vm import VmView
 from shared.parts.containers import HELPER_INITRD
 from shared.version import VERSION
 from standalone.container_guest import ARTEFACT_DIR
+from tests import previous_release
 from tests.contract import agent_guest
 from tests.lab.commands import run
 from tests.lab.containers.bootstrap import SUITES
@@ -36,10 +40,12 @@ from tests.lab.layout import REPOSITORY, LabError
 from tests.machine_cache import cached
 from tests.machines.guests import Guest
 from tests.release.package import install_command
+from tests.worlds.integration.plain_objects import plain_requests
 
 pytestmark = [pytest.mark.lab, pytest.mark.long]
 
 NEWER = f"{VERSION.rpartition('.')[0]}.99"
+OLD = previous_release.VERSION
 # apt installs over 200 packages, on a machine that may be busy.
 LIMIT_S = 1_200.0
 INSTALL = install_command()
@@ -69,9 +75,9 @@ def test_guest_runs_from_installation_to_purge(suite: str, tmp_path: Path) -> No
         guest = story.create_vm()
         identity = (guest.qemu_pid(), guest.boot_id())
         story.back_up_and_restore(guest, "first")
-        story.upgrade(newer)
+        story.upgrade(newer, VERSION, NEWER)
         story.back_up_and_restore(guest, "upgraded")
-        story.roll_back()
+        story.roll_back(VERSION)
         backup, checksum = story.back_up_and_restore(guest, "rolled-back")
         data = guest.run(READ)
         story.remove()
@@ -79,6 +85,37 @@ def test_guest_runs_from_installation_to_purge(suite: str, tmp_path: Path) -> No
         assert story.restore(backup, "reinstalled") == checksum
         assert (guest.qemu_pid(), guest.boot_id()) == identity
         assert guest.run(READ) == data
+
+
+@pytest.mark.parametrize("suite", SUITES.values())
+def test_guest_runs_through_upgrade_from_previous_package_and_rollback(
+    suite: str, tmp_path: Path
+) -> None:
+    old = build_package(suite, tmp_path / "old", previous_release.unpack_with_packaging(tmp_path))
+    package = build_package(suite, tmp_path / "new")
+    with fresh_server(suite, old) as server:
+        publish_image(server, ensure_image())
+        story = Story(server)
+        story.install_previous()
+        guest = story.create_vm()
+        identity = (guest.qemu_pid(), guest.boot_id())
+        story.change_objects(0)
+        steps = {
+            "upgraded": partial(story.upgrade, package, OLD, VERSION),
+            "rolled-back": partial(story.roll_back, OLD),
+            "upgraded-again": story.switch_again,
+            "finalized": story.finalize,
+        }
+        for number, (name, step) in enumerate(steps.items(), 1):
+            # Each release restores the backup and merges the snapshot that the other one has made.
+            backup, checksum = story.back_up(guest)
+            story.take_snapshot(name)
+            data = guest.run(f"{WRITE}; {READ}")
+            step()
+            story.delete_snapshot(name)
+            story.change_objects(number)
+            assert story.restore(backup, name) == checksum != data
+            assert (guest.qemu_pid(), guest.boot_id(), guest.run(READ)) == (*identity, data), name
 
 
 class Story:
@@ -101,6 +138,10 @@ class Story:
         self._require_version(VERSION)
         self._server.run(f"test -s {HELPER}")
 
+    def install_previous(self) -> None:
+        self._run(f"{INSTALL}; sudo novacron up --install")
+        self._require_version(OLD)
+
     def create_vm(self) -> Guest:
         self._run(USE_CATALOG_MIRROR + "novacron image import debian-13")
         self._run("novacron network create nat --nat --subnet 10.77.1.0/24")
@@ -111,12 +152,16 @@ class Story:
         )
         return self._guest("web")
 
-    def back_up_and_restore(self, guest: Guest, name: str) -> tuple[str, str]:
+    def back_up(self, guest: Guest) -> tuple[str, str]:
         """Return a new backup's ID, and the checksum of the data in it."""
         checksum = guest.run(f"{WRITE}; {READ}")
         earlier = self._backups()
         self._run("novacron backup run web")
         (backup,) = self._backups() - earlier
+        return backup, checksum
+
+    def back_up_and_restore(self, guest: Guest, name: str) -> tuple[str, str]:
+        backup, checksum = self.back_up(guest)
         assert guest.run(f"{WRITE}; {READ}") != checksum
         assert self.restore(backup, name) == checksum
         return backup, checksum
@@ -128,21 +173,47 @@ class Story:
         self._run(f"novacron vm rm {name} --yes")
         return checksum
 
-    def upgrade(self, newer: Path) -> None:
-        files = f"/opt/novacron/{VERSION} /opt/novacron/current /etc/systemd/system /etc/novacron"
+    def change_objects(self, number: int) -> None:
+        commands = (
+            ("novacron", "api", method, path.lstrip("/"), *([json.dumps(body)] if body else []))
+            for method, path, body in plain_requests(number)
+        )
+        self._run("\n".join(map(shlex.join, commands)))
+
+    def take_snapshot(self, name: str) -> None:
+        self._run(f"novacron vm snapshot take web {name}")
+
+    def delete_snapshot(self, name: str) -> None:
+        self._run(f"novacron vm snapshot rm web {name} --yes")
+
+    def upgrade(self, package: Path, old: str, new: str) -> None:
+        files = f"/opt/novacron/{old} /opt/novacron/current /etc/systemd/system /etc/novacron"
         before = (self._services(), self._checksums(files))
         self._run("rm novacron_*.deb")
-        self._server.copy(newer, HOME)
+        self._server.copy(package, HOME)
         assert "sudo novacron up --install" in self._run(INSTALL)
         assert (self._services(), self._checksums(files)) == before
         self._run("sudo systemctl restart novacron-agent")
-        self._require_version(VERSION)
-        self._run(f"sudo rm {HELPER}; sudo novacron up --install; test -s {HELPER}")
-        self._require_version(NEWER)
+        self._require_version(old)
+        self._run(f"sudo rm -f {HELPER}; sudo novacron up --install; test -s {HELPER}")
+        self._require_version(new)
 
-    def roll_back(self) -> None:
+    def roll_back(self, old: str) -> None:
         self._run("sudo novacron up --rollback")
+        self._require_version(old)
+
+    def switch_again(self) -> None:
+        self._run("sudo novacron up --install")
         self._require_version(VERSION)
+        assert self._ask("cluster status")["upgrade_pending"]
+
+    def finalize(self) -> None:
+        self._run("novacron cluster finalize-upgrade")
+        assert not self._ask("cluster status")["upgrade_pending"]
+        before = self._services()
+        with pytest.raises(LabError, match="was finalized"):
+            self._run("sudo novacron up --rollback")
+        assert self._services() == before
 
     def remove(self) -> None:
         before = (self._services(), self._packages())
