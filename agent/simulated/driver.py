@@ -465,7 +465,7 @@ class SimulatedDriver:
         return result
 
     async def _act(
-        self, call: str, name: str, generation: int, act: Callable[[SimulatedDomain], None]
+        self, call: str, name: str, generation: int, act: Callable[[SimulatedDomain], object]
     ) -> None:
         await self._act_on(call, name, generation, lambda: act(self._state.domains[name]))
 
