@@ -25,18 +25,6 @@ def outdated(change: Difference) -> ChangeRefused:
     return ChangeRefused(f"has changed since the plan: plan again ({change.pointer}: {reason})")
 
 
-def loses_data(kind: Kind, change: Difference) -> bool:
-    """Return whether the cluster will delete something because of a change in place."""
-    # A VM's expiry and labels have a reason only if they do.
-    is_of_vm = kind.name == "vm" and change.path[0] in ("expiry", "labels") and bool(change.reason)
-    return change.effect is Effect.SHRINK or (is_of_vm and change.effect is Effect.IN_PLACE)
-
-
-def detaches(kind: Kind, change: Difference) -> bool:
-    """Return whether a change takes a volume from a VM, whose guest may have it mounted."""
-    return kind.name == "volume" and change.path == ("vm",) and bool(change.old)
-
-
 class ApprovedChanges:
     """The differences of one object's plan, and the declared fields that they came from."""
 

@@ -48,17 +48,7 @@ options:
   allow_replace:
     description:
       - Allow deleting and creating again an object without data, if a field cannot change in place.
-      - Includes O(allow_shrink).
-    type: bool
-    default: false
-  allow_shrink:
-    description:
-      - Allow changes in place that make the cluster delete data, such as a lower count of a VM
-        group, an earlier expiry, or labels that cost a VM its standby copies.
-    type: bool
-    default: false
-  allow_detach:
-    description: Allow taking a volume from its VM, whose guest may have it mounted.
+      - Also allows lowering the count of a VM group, which deletes members.
     type: bool
     default: false
   timeout:
@@ -136,7 +126,6 @@ try:
     from novacron_client import objects
     from novacron_client.errors import ClientError, ProblemError
     from novacron_client.objects import ChangeRefused, Effect, dry_runs
-    from novacron_client.objects.approval import detaches, loses_data
     from novacron_client.objects.conversion import converted
     from novacron_client.objects.references import references
     from novacron_client.objects.shapes import pointer_of
@@ -225,18 +214,10 @@ class ObjectTask:
 
     def _refusal(self, change):
         """Return why the task may not make a change; empty if it may."""
-        params = self.module.params
+        option = "allow_stop" if change.effect is Effect.STOP else "allow_replace"
         if change.effect is Effect.REPLACE and self.kind.holds_data:
             return f"{change.pointer}: {change.reason}, and what holds data is never replaced"
-        if detaches(self.kind, change):
-            option = "allow_detach"
-        elif loses_data(self.kind, change):
-            option = "allow_replace" if params["allow_replace"] else "allow_shrink"
-        elif change.effect is Effect.IN_PLACE:
-            return ""
-        else:
-            option = "allow_stop" if change.effect is Effect.STOP else "allow_replace"
-        if params[option]:
+        if change.effect is Effect.IN_PLACE or self.module.params[option]:
             return ""
         return f"{change.pointer}: {change.reason or 'stops the VM'} (set {option} to allow it)"
 
@@ -321,8 +302,6 @@ def main():
             "state": {"type": "str", "choices": ["present", "absent"], "default": "present"},
             "allow_stop": {"type": "bool", "default": False},
             "allow_replace": {"type": "bool", "default": False},
-            "allow_shrink": {"type": "bool", "default": False},
-            "allow_detach": {"type": "bool", "default": False},
             "timeout": {"type": "int", "default": 600},
         },
         supports_check_mode=True,

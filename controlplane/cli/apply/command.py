@@ -53,9 +53,8 @@ class PartlyApplied(CliError):
     "--replace",
     metavar="NAME",
     multiple=True,
-    help="Allow replacing this object without data, or a change of it that deletes something.",
+    help="Allow replacing this object without data, or lowering its count or retention.",
 )
-@click.option("--detach", metavar="NAME", multiple=True, help="Allow detaching this volume.")
 @click.option("--others", is_flag=True, help="Also list the objects that no file declares.")
 @click.option(
     "--save-secrets",
@@ -74,7 +73,6 @@ def apply(
     dry_run: bool,
     stop: tuple[str, ...],
     replace: tuple[str, ...],
-    detach: tuple[str, ...],
     others: bool,
     save_secrets: Path | None,
     timeout: float | None,
@@ -88,16 +86,15 @@ def apply(
     image. An interrupted run can be repeated. NAME can have wildcards.
     """
     output = invocation.output(form)
-    has_options = dry_run or stop or replace or detach or others
-    if write is not None and source is None and not has_options:
+    if write is not None and source is None and not (dry_run or stop or replace or others):
         return _export(invocation, write)
     if source is None or write is not None:
         raise click.UsageError("specify either -f DIR with its options, or only --write DIR")
     if invocation.every_tenant:
         raise click.UsageError("--all-tenants works only with --write: name tenants in the files")
     declarations = read_declarations(source, invocation.environ)
-    _check_patterns(declarations, {"--stop": stop, "--replace": replace, "--detach": detach})
-    planner = Planner(invocation.transport, Consent(stop, replace, bool(save_secrets), detach))
+    _check_patterns(declarations, {"--stop": stop, "--replace": replace})
+    planner = Planner(invocation.transport, Consent(stop, replace, save_secrets is not None))
     stages = planner.plan(declarations, is_final=not dry_run)
     steps = [step for stage in stages for step in stage]
     _show(output, steps, list(_others(planner, steps)) if others else None)

@@ -22,7 +22,6 @@ from controlplane.cli.apply.declarations import (
 from controlplane.cli.apply.export import exported
 from sdk.errors import ApiError
 from sdk.objects import Difference, Effect, Fields, Inventory, open_operations
-from sdk.objects.approval import detaches, loses_data
 from sdk.objects.dry_runs import (
     CONFLICTS,
     Objection,
@@ -51,12 +50,11 @@ class Action(enum.StrEnum):
 
 
 class Consent(Struct, frozen=True):
-    """The name patterns of the options that allow changes, and whether secrets can be saved."""
+    """The name patterns of ``--stop`` and ``--replace``, and whether secrets can be saved."""
 
     stop: Sequence[str] = ()
     replace: Sequence[str] = ()
     saves_secrets: bool = False
-    detach: Sequence[str] = ()
 
 
 class Step(Struct, kw_only=True, eq=False):
@@ -219,11 +217,8 @@ class Planner:
             elif not may_replace:
                 yield f"add --replace {item.name} to delete it and create it again"
             return
-        if not may_replace and any(loses_data(item.kind, change) for change in step.differences):
+        if step.has(Effect.SHRINK) and not may_replace:
             yield f"add --replace {item.name} to allow the deletion"
-        may_detach = any(is_named(item, pattern) for pattern in consent.detach)
-        if not may_detach and any(detaches(item.kind, change) for change in step.differences):
-            yield f"add --detach {item.name} to take it from its VM"
         stopping = {change.path for change in step.differences if change.effect is Effect.STOP}
         if stopping - {POWER} and step.view and step.view["adoption"]:
             yield "it was adopted and keeps its domain's definition: revert the change in the file"

@@ -24,7 +24,6 @@ from controlplane.cli.kubernetes.tenant import Sighting, Tenant, is_verdict
 from sdk import objects
 from sdk.errors import ApiError, OperationFailed
 from sdk.objects import KINDS, Difference, Effect, Fields
-from sdk.objects.approval import detaches, loses_data
 from sdk.objects.dry_runs import try_change
 from sdk.objects.shapes import pointer_of
 from sdk.objects.vms import POWER, RESTART_LABEL
@@ -52,9 +51,10 @@ def consent_for(kind: objects.Kind, change: Difference) -> str | None:
         return None
     if kind.name == "vm-group" and change.path[0] in _ROLLING:
         return _CONSENTS[Effect.STOP]
-    if loses_data(kind, change):
-        return _CONSENTS[Effect.SHRINK]
-    if detaches(kind, change):
+    # The SDK gives a reason for these if the cluster will delete something because of them.
+    if kind.name == "vm" and change.path[0] in ("expiry", "labels") and change.reason:
+        return _CONSENTS.get(change.effect, _CONSENTS[Effect.SHRINK])
+    if kind.name == "volume" and change.path == ("vm",) and change.old:
         return "allowDetach"
     return _CONSENTS.get(change.effect, "")
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from typing import Any
 
 import click
@@ -21,7 +20,6 @@ from controlplane.cli.terraform.values import (
 )
 from sdk.errors import ApiError
 from sdk.objects import Difference, Effect
-from sdk.objects.approval import detaches, loses_data
 from sdk.objects.shapes import FieldPath, Fields, Shape, set_at, value_at
 from sdk.objects.vms import POWER, RESTART_LABEL
 
@@ -164,18 +162,12 @@ class Change:
                 return True
             raise
 
-    def check(self, diagnostics: Diagnostics, replaces_vm: Callable[[Fields], bool]) -> None:
-        """Refuse the effects that the configuration does not allow.
-
-        ``replaces_vm`` returns whether the run replaces the VM of a volume.
-        """
+    def check(self, diagnostics: Diagnostics) -> None:
+        """Refuse the effects that the configuration does not allow."""
         unknowns = list(unknown_paths(self._config))
         name = f"{self._kind.name} {self._prior['name']}"
         is_replaced = any(change.effect is Effect.REPLACE for change in self.differences)
-        kind, config = self._kind, self._config
-        may_replace = config["allow_replace"] is True
-        may_shrink = may_replace or config["allow_shrink"] is True
-        may_detach = config["allow_detach"] is True
+        losses = (Effect.SHRINK, Effect.REPLACE) if self._kind.holds_data else (Effect.SHRINK,)
         for change in self.differences:
             cause = f"{self._resource.label(change.path)}: {change.reason or 'changes'}."
             if any(overlap(unknown, change.path) for unknown in unknowns):
@@ -183,22 +175,17 @@ class Change:
             if change.effect is Effect.REPLACE and self._prior.get("protected"):
                 detail = f"{cause} A protected object is never replaced. {_UNPROTECT}"
                 diagnostics.error(f"The {name} is protected", detail, change.path)
-            elif change.effect is Effect.REPLACE and kind.holds_data and not may_replace:
+            elif change.effect in losses and self._config["allow_replace"] is not True:
+                verb = "replace" if change.effect is Effect.REPLACE else "shrink"
                 detail = f"{cause} Undo the change, or accept the loss with allow_replace = true."
-                summary = f"This would replace the {name} and lose data"
-                diagnostics.error(summary, detail, change.path)
-            elif loses_data(kind, change) and not may_shrink:
-                detail = f"{cause} Undo the change, or accept the loss with allow_shrink = true."
-                summary = f"This would shrink the {name} and lose data"
-                diagnostics.error(summary, detail, change.path)
+                diagnostics.error(
+                    f"This would {verb} the {name} and lose data", detail, change.path
+                )
             elif is_replaced:
                 continue
             elif change.effect is Effect.STOP and self._config["allow_stop"] is not True:
                 detail = f"{cause} Stop it yourself, or set allow_stop = true."
                 diagnostics.error(f"This would shut down the {name}", detail, change.path)
-            elif detaches(kind, change) and not (may_detach or replaces_vm(self.view or {})):
-                detail = f"{cause} Undo the change, or set allow_detach = true."
-                diagnostics.error(f"This would detach the {name}", detail, change.path)
             elif change.reason:
                 diagnostics.warn(f"Side effect on the {name}", cause, change.path)
         view = self.view if is_replaced else None

@@ -36,9 +36,7 @@ from sdk.objects.vms import port_shortage
 ATTACHES, CHANGES, DESTROYS, STILL_USED = "attaches", "changes", "destroys", "still-used"
 # With the id of a VM: it is replaced; a volume in its snapshots is destroyed.
 REPLACES, LOSES_VOLUME = "replaces", "loses-volume"
-# With a kind and a name. The replacement of a tainted object is planned as a mere creation.
-CREATES = "creates"
-# An entry of the apply: with a kind, and again with a name.
+# An entry of the apply, with a kind and a name.
 CREATED = "created"
 _TARGET_HINT = "To have all of it tested, first apply what it depends on, with -target."
 _NOTHING_DESTROYED = "Nothing has been destroyed."
@@ -60,7 +58,6 @@ class Preflight:
         kind, summary = self._kind, f"Cannot create the {self._kind.name}"
         fields = self._known_fields(config, {})
         self._note_change(fields)
-        self._log.add(CREATES, kind.name, fields.get(kind.identity, ""))
         if (inventory := self._inventory(config, is_required=False)) is None:
             return
         verdict = try_creation(inventory, kind, fields)
@@ -150,16 +147,6 @@ class Preflight:
                 self._refuse(f"Cannot change the {kind.name} {view['name']}", objection)
             elif objection.code != "state_conflict":  # The apply waits for a VM that is busy.
                 self._warn(objection)
-
-    def replaces_vm(self, volume: Fields) -> bool:
-        """Return whether the run replaces a volume's VM.
-
-        An apply plans the volume again after it has created the new VM, and may lack the entries of
-        the plan. That plan was checked with an unknown id, which counts as changed.
-        """
-        vm_id, name = volume["vm"], volume["vm_name"] or ""
-        entries = (REPLACES, vm_id), (CREATES, "vm", name), (CREATED, "vm")
-        return any(self._log.has(*entry) for entry in entries)
 
     def check_deletion(self, old: Private, object_id: str) -> None:
         self._log.add(DESTROYS, object_id)

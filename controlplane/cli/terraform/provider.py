@@ -113,7 +113,7 @@ class Provider:
             else:
                 private = Private.decode(request.private)
                 change = planning.Change(self.cluster, resource, prior, config, private)
-                change.check(diagnostics, self._preflight(resource, diagnostics).replaces_vm)
+                change.check(diagnostics)
                 planned, replacing = change.plan()
                 if not (replacing or diagnostics.has_errors):
                     self._preflight(resource, diagnostics).check_update(change, config)
@@ -168,7 +168,6 @@ class Provider:
                 result = served.create(planned, config, self.journal)
                 name = config[resource.kind.identity] or ""
                 self.plan_log.add(CREATED, resource.kind.name, name)
-                self.plan_log.add(CREATED, resource.kind.name)
             elif planned is None:
                 plan = Private.decode(private)
                 private = plan.without_plan().encode()

@@ -42,10 +42,6 @@ OPTIONS = {
         type="boolean",
         description="Allow a loss of the object's data, and its replacement while it is in use.",
     ),
-    "allow_shrink": Shape(
-        type="boolean", description="Allow changes in place that make the cluster delete data."
-    ),
-    "allow_detach": Shape(type="boolean", description="Allow taking a volume from its VM."),
     "allow_stop": Shape(type="boolean", description="Allow changes that shut the VM down."),
     "timeouts": Shape(
         type="object",

@@ -44,10 +44,7 @@ def test_volume_returns_to_its_vm_if_the_other_cannot_take_it(team):
         """,
     ).edit("vm: web", "vm: far")
 
-    refused = team.apply(status=4)
-    assert "unmount it in the guest first" in refused
-    assert "add --detach data" in refused
-    team.apply("--detach", "data", status=9)
+    assert "unmount it in the guest first" in team.apply(status=9)
     assert team.get("/volumes/data")["vm_name"] == "web"
 
 
@@ -65,7 +62,7 @@ def test_cd_declared_by_id_stays_and_another_drive_needs_a_stop(team):
     team.assert_no_drift()
 
 
-def test_what_deletes_backups_or_copies_needs_consent(team):
+def test_what_deletes_backups_or_copies_needs_consent_or_warns(team):
     applied(
         team,
         """
@@ -80,7 +77,7 @@ def test_what_deletes_backups_or_copies_needs_consent(team):
 
     output = team.apply(status=4)
 
-    for name in ("nightly", "hourly", "copies", "web"):
+    for name in ("nightly", "hourly", "copies"):
         assert f"add --replace {name} to allow the deletion" in output
     assert "its copies are deleted" in output
     assert "the VM is deleted earlier" in output

@@ -380,24 +380,6 @@ async def test_objects_are_created_once_and_secrets_are_not_logged(
 
 
 @pytest.mark.long
-async def test_detach_and_earlier_expiry_need_consent(ansible: Ansible) -> None:
-    ansible.install_sdk()
-    stopped = SPEC | {"power": "stopped"}
-    vm = declared("vm", "web", spec=stopped, expiry={"for_s": 86400, "keep_s": 7200})
-    detach = declared("volume", "data", size_gib=1, vm=None)
-    hasten = declared("vm", "web", expiry={"for_s": 86400, "keep_s": 60})
-    tasks = [vm, declared("volume", "data", size_gib=1, vm="web"), detach, hasten]
-    tasks += [detach | {"allow_detach": True}, hasten | {"allow_shrink": True}]
-
-    results, _ = await ansible.play(tasks)
-
-    changed = [result["changed"] for result in results]
-    assert changed == [True, True, False, False, True, True], [r.get("msg") for r in results]
-    assert "set allow_detach" in results[2]["msg"]
-    assert "set allow_shrink" in results[3]["msg"]
-
-
-@pytest.mark.long
 async def test_object_is_stopped_replaced_or_deleted_only_if_allowed(
     world: World, ansible: Ansible
 ) -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import itertools
 from collections.abc import Callable
 
 import msgpack
@@ -165,7 +164,7 @@ def test_removed_argument_gets_its_default_once(run: Run) -> None:
     assert volume.is_unchanged()
     assert volume.state["vm"] == vm.state["id"]
 
-    volume.apply(vm=None, allow_detach=True)
+    volume.apply(vm=None)
     group.apply(allow=None)
 
     assert run.api("GET", "/volumes/data")["vm"] is None
@@ -352,48 +351,12 @@ def test_replacement_of_a_vm_names_the_volume_that_loses_it(run: Run) -> None:
     assert "These lose their VM: volume spool." in run.warnings[-1]
 
 
-@pytest.fixture
-def separate_runs(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Give each run a process of Terraform of its own."""
-    numbers = itertools.count()
-    monkeypatch.setattr("controlplane.cli.terraform.plan_log._run_id", lambda: str(next(numbers)))
-
-
-@pytest.mark.usefixtures("separate_runs")
-def test_volume_leaves_its_vm_only_with_consent_or_if_that_is_replaced(new_run: Callable) -> None:
-    first = new_run()
-    new_vm(first, "owner", spec=STOPPED).apply(), new_vm(first, "rival", spec=STOPPED).apply()
-    volume = Instance(first, "volume", name="mounted", size_gib=1, vm="owner").apply()
-    volume.run = new_run()
-
-    for vm in (None, "rival", UNKNOWN):
-        with pytest.raises(Failed, match=r"detach the volume mounted.*allow_detach"):
-            volume.plan(vm=vm, allow_replace=True)
-
-    new_vm(volume.run, "owner", spec=STOPPED).plan()  # It is tainted.
-    assert volume.plan(vm=UNKNOWN)["vm"] == UNKNOWN
-
-
-def test_earlier_expiry_needs_consent(run: Run) -> None:
-    vm = new_vm(run, "hasty", spec=STOPPED, expiry={"for_s": 86400, "keep_s": 7200}).apply()
-
-    with pytest.raises(Failed, match=r"lose data.*allow_shrink"):
-        vm.plan(expiry={"for_s": 86400, "keep_s": 60})
-
-    vm.apply(allow_shrink=True)
-    assert run.api("GET", "/vms/hasty")["expiry"]["keep_s"] == 60
-
-
-@pytest.mark.usefixtures("separate_runs")
-def test_volume_that_names_an_id_follows_a_replacement_of_the_same_name(new_run: Callable) -> None:
-    run = new_run()
+def test_volume_that_names_an_id_follows_a_replacement_of_the_same_name(run: Run) -> None:
     vm = new_vm(run, "news", spec=STOPPED, allow_replace=True).apply()
     volume = Instance(run, "volume", name="articles", size_gib=1, vm=vm.state["id"]).apply()
-    vm.run = volume.run = new_run()
     vm.plan(cloud_init=USER_DATA)
     volume.plan(vm=UNKNOWN)
 
-    vm.run = volume.run = run = new_run()
     vm.destroy_as_planned()
     new_id = new_vm(run, "news", spec=STOPPED, cloud_init=USER_DATA).apply().state["id"]
     volume.config |= {"vm": new_id}
