@@ -53,14 +53,36 @@ def with_found_firmware(
     return with_tpm_used(transaction, replace(vm, spec=spec), found.tpm_generation)
 
 
+def with_copied_firmware(transaction: Transaction, vm: Vm, found: Sighting, copy: RecordCopy) -> Vm:
+    """Return a VM that has got its copy's rewound disks with their TPM state and variables."""
+    newer, current = copy.vm, None if copy.tpm is None else copy.tpm.current
+    if newer.spec.boot.secure_boot == vm.spec.boot.secure_boot:
+        vm = _with_awaiting_variables(newer, vm, found)
+    if current is None or current.state is None or found.tpm_generation >= current.generation:
+        return vm
+    if not (newer.spec.hardware.tpm and has_level(transaction, TOPOLOGY_LEVEL)):
+        return vm
+    replaced = tpm_of(transaction, vm.id).current
+    if replaced.state is not None and replaced.digest != current.digest:
+        firmware = EncryptedFirmware(tpm=replaced.state)
+        retain_firmware(transaction, vm, "in the cluster backup", firmware)
+    record = tpm_of(transaction, vm.id)
+    transaction.put(replace(record, number=record.number + 1, current=current, previous=None))
+    return replace(vm, spec=replace(vm.spec, hardware=replace(vm.spec.hardware, tpm=True)))
+
+
 def _with_secure_boot_of(newer: Vm, vm: Vm, found: Sighting) -> Vm:
     """Return a VM with the Secure Boot of its newer copy: a TPM's keys may depend on that."""
     boot = replace(vm.spec.boot, secure_boot=newer.spec.boot.secure_boot)
     if boot == vm.spec.boot or boot.firmware is not newer.spec.boot.firmware:
         return vm
     vm = replace(vm, spec=replace(vm.spec, boot=boot))
+    return _with_awaiting_variables(newer, vm, found)
+
+
+def _with_awaiting_variables(newer: Vm, vm: Vm, found: Sighting) -> Vm:
+    """Return a VM with the variables that its copy got after the last start, unlike its node."""
     has_ended = newer.status.attempt and newer.status.attempt.state is AttemptState.ENDED
     if newer.uefi_restored and has_ended and found.generation == attempt_generation(newer):
-        # It was switched after the last start, so the node's variables lack that.
         return replace(vm, uefi_variables=newer.uefi_variables, uefi_restored=True)
     return vm

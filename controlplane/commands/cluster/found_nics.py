@@ -1,4 +1,4 @@
-"""Records the NICs and virtual IPs that a running VM got after the restored backup, from its copy.
+"""Records the NICs and virtual IPs that a VM got after the restored backup, from its copy.
 
 Without this, their addresses would be assigned to other VMs.
 """
@@ -13,24 +13,29 @@ from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.recovered_nics import NicRecovery
-from shared.derived.vm_properties import ports_of
+from shared.derived.live_changes import has_open_attempt
+from shared.derived.vm_properties import attempt_generation, ports_of
 from shared.model import Vm
 from shared.parts.restores import UnrecordedVm
 
 
-def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author) -> None:
-    """Give a running VM the copy's NICs if these are newer.
+def keep_added_nics(
+    transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author, *, runs: bool
+) -> None:
+    """Give a VM the copy's NICs if these are newer.
 
-    If a network or address is unavailable, the new NICs are only reserved. They have no security
-    groups yet: call ``keep_filters`` next, which creates missing ones.
+    If a network or address is unavailable, a running guest's new NICs are only reserved. They have
+    no security groups yet: call ``keep_filters`` next, which creates missing ones.
     """
     newer = copy.vm
-    if not is_changed_since(vm, newer) or vm.adoption is not None or vm.deleting or newer.deleting:
+    is_newer = is_changed_since(vm, newer) if runs else _has_run_since(vm, newer)
+    if not is_newer or vm.adoption is not None or vm.deleting or newer.deleting:
         return
-    vm = _with_copied_virtual_ips(transaction, vm, newer, by)
+    if runs:
+        vm = _with_copied_virtual_ips(transaction, vm, newer, by)
     # The guest may still have NICs that an earlier restore could only reserve.
     reserved = newer.status.unrecorded_nics
-    if reserved != vm.status.unrecorded_nics:
+    if runs and reserved != vm.status.unrecorded_nics:
         vm = _reserve(transaction, vm, reserved)
     recorded = {
         (port.mac, port.network, port.address): nic
@@ -46,16 +51,27 @@ def keep_added_nics(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Auth
     found = replace(
         vm, spec=replace(vm.spec, nics=nics), ports=newer.ports, nic_places=newer.nic_places
     )
+    if not runs:
+        found = replace(found, leaving_nics=newer.leaving_nics)
     savepoint, obstacles = transaction.savepoint(), list[str]()
     found = NicRecovery(transaction, by, obstacles, []).with_ports(found)
     if obstacles:
         transaction.rollback(savepoint)
+        if not runs:
+            return
         ports = (port for key, port in zip(keys, newer.ports, strict=True) if key not in recorded)
         reserved = reserved or UnrecordedVm(id=vm.id, tenant_name=copy.tenant, has_copy=True)
         _reserve(transaction, vm, replace(reserved, ports=(*reserved.ports, *ports)))
         return
     transaction.event("vm.changed", vm.id, by, tenant=vm.tenant, changed=["nics"])
     put_vm(transaction, found)
+
+
+def _has_run_since(vm: Vm, newer: Vm) -> bool:
+    """Two records of a VM that has stayed stopped do not tell which of them is newer."""
+    if attempt_generation(vm) != attempt_generation(newer):
+        return attempt_generation(vm) < attempt_generation(newer)
+    return has_open_attempt(vm) and (not has_open_attempt(newer) or is_changed_since(vm, newer))
 
 
 def _with_copied_virtual_ips(transaction: Transaction, vm: Vm, newer: Vm, by: Author) -> Vm:

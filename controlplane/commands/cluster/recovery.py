@@ -13,7 +13,11 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.found_changes import with_copied_changes, within_maxima
 from controlplane.commands.cluster.found_deletions import give_up_record, is_overtaken
 from controlplane.commands.cluster.found_filters import keep_filters
-from controlplane.commands.cluster.found_firmware import retain_copied_tpm, with_found_firmware
+from controlplane.commands.cluster.found_firmware import (
+    retain_copied_tpm,
+    with_copied_firmware,
+    with_found_firmware,
+)
 from controlplane.commands.cluster.found_moves import with_found_move
 from controlplane.commands.cluster.found_nics import keep_added_nics
 from controlplane.commands.cluster.found_settings import with_copied_image, with_settings_of_guest
@@ -22,6 +26,7 @@ from controlplane.commands.cluster.found_snapshots import (
     plain_overlays,
     with_copied_snapshots,
 )
+from controlplane.commands.cluster.found_stopped_disks import with_copied_disks
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
@@ -168,8 +173,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         if (copy := self.copy) is None:
             return vm
         retain_copied_tpm(transaction, vm, copy, (seen.sighting for seen in self.seen))
-        if runs := not all(map(is_stopped, self.seen)):
-            keep_added_nics(transaction, vm, copy, self.by)
+        runs = not all(map(is_stopped, self.seen))
+        if runs or (place is not None and place.seen.node_name == copy.node):
+            keep_added_nics(transaction, vm, copy, self.by, runs=runs)
         keep_filters(transaction, transaction.vm(vm.id), copy, self.by)
         vm = with_copied_changes(transaction.vm(vm.id), copy.vm, runs=runs)
         if copy.vm.spec.power is not Power.STOPPED:
@@ -215,7 +221,11 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             return
         if self.stored.below:
             vm = without_doubtful_snapshots(transaction, vm, self.stored.below)
+        is_rewound = False
         if self.copy is not None:
+            before = vm.disks.rewound
+            vm = with_copied_disks(transaction, vm, self.copy, transaction.node(place.seen.node_id))
+            is_rewound = vm.disks.rewound > before
             vm = with_copied_image(transaction, vm, self.copy, place.seen.node_name, self.by)
         power, caveat = Power.STOPPED if settings_hold(vm) else vm.spec.power, ""
         found = place.seen.sighting
@@ -230,6 +240,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
                 "elsewhere"
             )
         self._take(transaction, vm, place, AttemptState.ENDED, power, caveat)
+        if self.copy is not None and is_rewound:
+            vm = with_copied_firmware(transaction, transaction.vm(vm.id), found, self.copy)
+            put_vm(transaction, vm)
 
     def _follow(self, transaction: Transaction, vm: Vm, place: Located) -> None:
         """Make the record follow the running guest, and resume a paused one that should run.

@@ -158,6 +158,30 @@ def test_a_newer_volume_is_retained_and_recovered(is_recorded: bool) -> None:
     run(story, nodes=2)
 
 
+@pytest.mark.parametrize("is_recorded", [False, True], ids=["created", "attached"])
+def test_a_stopped_vm_keeps_a_newer_volume_with_its_snapshot(is_recorded: bool) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        backup, context = await Disaster(bench).back_up(), bench.cluster.context
+        await create_volume(context(), ADMIN, NewVolume(name="data", size_gib=1))
+        if is_recorded:
+            backup = await Disaster(bench).back_up()
+        await bench.succeeds(attach_volume(context(), ADMIN, "data", AttachOrder(vm=NAME)))
+        await snapshot(bench, "first", 11)
+        write(bench.node, bench.vm, {1: 22})
+        await do(bench, act_on_vm, VmAction.STOP)
+
+        await restore(bench, backup)
+        assert bench.node.found().running
+        assert contents(bench.node, bench.vm)["data"] == {1: 22}
+        assert not await listed(bench)
+        await do(bench, act_on_vm, VmAction.STOP)
+        await do(bench, revert_vm, "first")
+        assert contents(bench.node, bench.vm)["data"] == {1: 11}
+
+    run(story, nodes=2)
+
+
 def test_a_volume_that_a_guest_still_uses_is_recovered_in_place() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.begin()

@@ -16,7 +16,8 @@ from controlplane.features.backups.schemas import NewBackup, RestoreInto, Restor
 from controlplane.features.backups.services.backup_requests import back_up_vm
 from controlplane.features.backups.services.restores import restore_backup
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
-from controlplane.services.vm.disks import revert_vm
+from controlplane.services.schemas.requests import NewSnapshot
+from controlplane.services.vm.disks import revert_vm, take_snapshot
 from controlplane.services.vm.tpm import TpmResetOrder, reset_tpm
 from controlplane.services.vm.vms import act_on_vm, change_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
@@ -27,6 +28,7 @@ from shared.parts.hardware import HardwareSpec
 from shared.records.backups import BackupSeries
 from shared.records.tpm import RETAINED_FOR
 from tests.sim.bench import ADMIN
+from tests.sim.disaster import Disaster
 from tests.sim.kept_backups import keep_backup
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
@@ -140,6 +142,34 @@ def test_a_restore_over_the_vm_and_its_undo_each_bring_their_tpm() -> None:
         await call(bench, change_vm, convert({"spec": {"hardware": {"tpm": False}}}, VmPatch))
         with pytest.raises(StateConflict, match="vm set web-1 --tpm"):
             await restore(bench, backup, into=RestoreInto.SAME_VM)
+
+    run(story, 2, backups=True)
+
+
+@pytest.mark.parametrize("change", ["revert", "restore"])
+def test_a_stopped_vm_stays_rewound_after_a_restore_of_the_control_plane(change: str) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await begin(bench)
+        disaster, backup = Disaster(bench), await back_up(bench)
+        await bench.succeeds(call(bench, take_snapshot, NewSnapshot(name="old")))
+        store(bench, b"new")
+        await act(bench, VmAction.STOP)
+        await asyncio.sleep(5)
+        records = await disaster.back_up()
+        if change == "revert":
+            await bench.succeeds(call(bench, revert_vm, "old"))
+        else:
+            await restore(bench, backup, into=RestoreInto.SAME_VM, start=False)
+        await asyncio.sleep(5)
+        before = bench.vm
+
+        await disaster.strike(records)
+        await disaster.until_recovered()
+        await act(bench, VmAction.START)
+        assert secret(bench) == b"old"
+        assert bench.vm.disks.files == before.disks.files
+        assert bench.vm.disks.snapshots == before.disks.snapshots
+        assert bench.vm.generation_id == before.generation_id
 
     run(story, 2, backups=True)
 

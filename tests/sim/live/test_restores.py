@@ -105,6 +105,24 @@ def test_a_link_that_was_set_down_while_stopped_stays_down() -> None:
     run(story, nodes=1)
 
 
+@pytest.mark.parametrize("is_live", [False, True], ids=["while stopped", "before its stop"])
+def test_a_stopped_vm_keeps_a_newer_nic(is_live: bool) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.create("web-1", nics=(LAN,), **GROWS)
+        await bench.back_up()
+        if is_live:
+            await done(bench, await bench.call(add_nic, "web-1", LAN))
+        await bench.ended(await bench.call(act_on_vm, "web-1", VmAction.STOP))
+        if not is_live:
+            await bench.call(add_nic, "web-1", LAN)
+        ports = bench.vm("web-1").ports
+        await bench.restore()
+        await bench.until(lambda: bool(bench.guests()))
+        assert (bench.vm("web-1").ports, links_of(bench)) == (ports, ["up", "up"])
+
+    run(story, nodes=1)
+
+
 def test_a_removed_nic_keeps_its_address_and_goes_at_the_next_stop() -> None:
     async def story(bench: RecoveryBench) -> None:
         vm = await bench.create("web-1", nics=(LAN,), boot=KEEPS_NICS, **GROWS)

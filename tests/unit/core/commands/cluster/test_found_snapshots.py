@@ -15,7 +15,7 @@ from controlplane.commands.vm.locate_vm import ReportedDomain
 from controlplane.commands.vm.snapshots import DeleteSnapshot
 from shared.journals.migration import EndState
 from shared.messages.queries import Sighting
-from shared.model import ObservedPower
+from shared.model import DisksBefore, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.disk_moves import PivotRequest, PivotResult
 from shared.parts.restores import Restored
@@ -185,3 +185,20 @@ def test_overlay_of_a_merge_gets_no_recovered_snapshot():
     story.delete("c")
     copy = story.copy()
     assert after_restore(story).restore(copy, [0, 1, 2, 3, 4]) == {"a": [0], "b": [0, 1]}
+
+
+@pytest.mark.parametrize("doubt", ["", "not rewound", "other node", "other pool", "changing"])
+def test_stopped_vm_gets_the_files_of_a_revert_only_from_a_copy_of_these_disks(doubt):
+    story = Story()
+    copy, files = story.copy(), (DiskFiles(disk="root", files=(story.file(0), story.file(4))),)
+    vm = replace(copy.vm, disks=replace(copy.vm.disks, change=4, rewound=4, files=files))
+    before = DisksBefore(disks=vm.spec.disks, state=copy.vm.disks)
+    vm = {
+        "not rewound": replace(vm, disks=replace(vm.disks, rewound=0)),
+        "other pool": replace(vm, spec=replace(vm.spec, disks=(replace(ROOT, pool="other"),))),
+        "changing": replace(vm, disks_before=before),
+    }.get(doubt, vm)
+    node = "other" if doubt == "other node" else copy.node
+
+    assert story.restore(replace(copy, vm=vm, node=node)) == AS_RECORDED
+    assert story.vm(story.vm_id).disks.files == (story.backed_up.disks.files if doubt else files)
