@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Iterable
 from shared.derived.standby_rules import copies_elsewhere
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import disks_change, files_of
-from shared.errors import Unavailable
+from shared.errors import NovacronError
 from shared.messages.pools import ListPool, PoolListing
 from shared.messages.queries import Query, QueryKind
 from shared.model import Vm, VmPhase
@@ -37,18 +37,18 @@ async def missing_file(
     vm: Vm,
     files: dict[str, set[str]],
 ) -> str:
-    """Return, in words, one of ``files`` that the VM's node lacks; empty if it has all.
-
-    Raises NovacronError if the node cannot tell.
-    """
+    """Return, in words, which of ``files`` the VM's node may lack; empty if it has all."""
     for pool, names in files.items():
         payload = pack(ListPool(name=pool))
         query = Query(
             id=new_id("query"), kind=QueryKind.POOL, vm_id="", domain_name="", payload=payload
         )
-        listing = unpack(await ask(vm.status.node or "", query), PoolListing)
+        try:
+            listing = unpack(await ask(vm.status.node or "", query), PoolListing)
+        except NovacronError as error:
+            return f"its disks cannot be checked until its node answers ({error})"
         if missing := names - {volume.name for volume in listing.volumes}:
             if listing.omitted:
-                raise Unavailable(f"pool {pool!r} has too many files to list")
+                return f"its disks cannot be checked among the many files of pool {pool!r}"
             return f"its node does not find {min(missing)!r} in pool {pool!r}"
     return ""

@@ -17,6 +17,7 @@ from controlplane.features.expiry.commands import (
     is_due,
     retention_runs,
 )
+from controlplane.reconcilers.disk_checks import DiskChecks
 from controlplane.reconcilers.term_parts import TermParts
 from shared.errors import Conflict, NotFound
 from shared.model import Node, Vm
@@ -38,6 +39,7 @@ class ExpireVms:
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
+        self._disks = DiskChecks(term)
         # By VM id: the expiry whose retention is being timed, and when this leader first saw it.
         self._watched: dict[str, tuple[Expiry, float]] = {}
 
@@ -57,22 +59,27 @@ class ExpireVms:
                 await self._submit(ExpireVm(vm_id=vm_id, seen=vm.expiry))
             elif has_expired_early(vm, now) and self._term.applier.trusts_clock(now):
                 await self._submit(UndoExpiry(vm_id=vm_id, seen=vm.expiry))
-            elif count := self._due_count(vm, vm.expiry, now, cluster.epoch):
+            elif count := await self._due_count(vm, vm.expiry, now, cluster.epoch):
                 await self._submit(count)
                 if (counted := state.find(Vm, vm_id)) and counted.expiry:
                     self._watch(vm_id, counted.expiry)
 
-    def _due_count(
+    async def _due_count(
         self, vm: Vm, expiry: Expiry, now: datetime, epoch: int
     ) -> CountRetention | None:
         retention = expiry.retention
         if not retention_runs(vm, now):
             return None if retention is None else CountRetention(vm_id=vm.id, seen=expiry)
         if retention is None or retention.epoch != epoch:
+            # Without a retention, its first count deletes the VM.
+            if not expiry.keep_s and not await self._disks.copies_may_go(vm.id):
+                return None
             return CountRetention(vm_id=vm.id, seen=expiry)
         watched_s = self._watch(vm.id, expiry)
         if retention.kept_s + watched_s >= expiry.keep_s:
             if deletion_obstacle(vm, self._term.state.find(Node, vm.status.node or "")):
+                return None
+            if not await self._disks.copies_may_go(vm.id):
                 return None
         elif watched_s < max(CHECKPOINT_MIN_S, expiry.keep_s / CHECKPOINTS):
             return None

@@ -6,10 +6,12 @@ import asyncio
 
 import pytest
 
+from controlplane.commands.expiry import ExpiryPatch
 from controlplane.commands.identity.tenants import CreateTenant
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.transaction import Author
+from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.node.drains import drain_node, plan_drain
@@ -17,7 +19,7 @@ from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
 from controlplane.services.vm.disks import remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm, plan_migration
-from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
+from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
@@ -27,6 +29,7 @@ from shared.records.identity import Tenant
 from tests.sim.bench import ADMIN
 from tests.sim.components.images import add_image, from_image
 from tests.sim.components.node import SHARED_POOL
+from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import StandbyBench, run
 from tests.worlds.sim.fencing import cut_off
 from tests.worlds.sim.node_loss import confirm, until_silent
@@ -255,6 +258,28 @@ def test_copies_stay_when_a_stopped_vm_loses_its_disk_unnoticed(returns: bool) -
                 await bench.start_from()
                 assert bench.data() == copied
         await bench.until(lambda: not context.state.standby_series_of(bench.vm.id), 100)
+
+    run(story)
+
+
+def test_copies_outlast_an_expiry_and_a_deletion_until_the_node_has_found_the_disk() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(every_s=HOUR_S)
+        await stop(bench)
+        await bench.until(lambda: bench.copies[-1].at_rest)
+        await asyncio.sleep(5)  # until the captured files are deleted
+        context = bench.cluster.context()
+        bench.node.crash_agent()
+        with pytest.raises(StateConflict, match=r"cannot be checked .*only data.*--purge"):
+            await delete_vm(context, ADMIN, "web-1")
+        bench.node.start_agent()
+        with unmounted(bench.node):
+            expiry = ExpiryPatch(for_s=60, keep_s=60)
+            await change_vm(context, ADMIN, "web-1", VmPatch(expiry=expiry))
+            await asyncio.sleep(300)
+            assert bench.copies
+        bench.cluster.observe(DeleteAsked(bench.vm_id))
+        await bench.until(lambda: not context.state.standby_series_of(bench.vm_id), 100)
 
     run(story)
 

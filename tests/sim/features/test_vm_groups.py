@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
 from controlplane.commands.vm.vm_patch import VmPatch
+from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.vm_groups.commands import members, plan, states
 from controlplane.features.vm_groups.reconcilers import members as reconciler
 from controlplane.features.vm_groups.schemas import ScalingPatch, TimesPatch
@@ -26,6 +27,7 @@ from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.vm_recovery import RecoveryOrder, plan_recovery, recover_vms
 from controlplane.services.vm.vms import act_on_vm, change_vm, delete_vm
+from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction
 from shared.errors import NovacronError
 from shared.model import Power
@@ -37,6 +39,7 @@ from tests.sim.invariants import Violation
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.virtual_loop import true_time_s
 from tests.worlds.sim.node_loss import until_silent
+from tests.worlds.sim.standby_seams import unmounted
 
 FIRST = ("web-1", "web-2", "web-3")
 DISTURBANCES = (*("leader", "version") * 2, "clock", "quota", "count", "agent", "node", "stop")
@@ -73,6 +76,24 @@ def test_members_are_spread_recreated_and_replaced_after_ten_minutes() -> None:
         assert bench.actions[-1].cause == (
             "group web: web-2 has failed for 600 s: the port refuses connections"
         )
+
+    run(story)
+
+
+def test_a_member_with_standby_copies_is_deleted_only_once_its_node_finds_its_disk() -> None:
+    async def story(bench: GroupBench) -> None:
+        await bench.begin_ready(count=1)
+        vm_id, replay = bench.vm("web-1").id, bench.judge.replay
+        new = NewStandby(name="web", vm="web-1", every_s=3600)
+        await create_standby(bench.cluster.context(), ADMIN, new)
+        await bench.until(lambda: usable_copies(replay.series.values()))
+        await asyncio.sleep(5)  # until the captured files are deleted
+        with unmounted(bench.node_of("web-1")):
+            await bench.change(count=0)
+            await asyncio.sleep(200)
+            assert bench.vm("web-1").spec.power is Power.STOPPED
+            assert usable_copies(replay.series.values())
+        await bench.until(lambda: vm_id not in replay.vms)
 
     run(story)
 

@@ -25,7 +25,7 @@ from controlplane.features.standbys.reconcilers.refusals import (
     StartRefusals,
     is_forbidden,
 )
-from controlplane.ports.stored_disks import missing_file, unseen_files
+from controlplane.reconcilers.disk_checks import DiskChecks
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
@@ -42,7 +42,7 @@ from shared.derived.standby_rules import (
     why_without_copies,
 )
 from shared.derived.vm_properties import disks_change, is_arriving, is_being_released
-from shared.errors import AutomationOnHold, Conflict, NotFound, NovacronError
+from shared.errors import AutomationOnHold, Conflict, NotFound
 from shared.journals.migration import DrainJournal
 from shared.model import AttemptState, Node, Vm
 from shared.records.standbys import Standby, StandbySeries
@@ -57,8 +57,6 @@ SEARCH_AGAIN = timedelta(seconds=15)
 # In a full cluster, every VM with a standby waits for a better node: one of them searches in this
 # time.
 SEARCH_INTERVAL = timedelta(seconds=1)
-# A check of a stopped VM's disks lists whole pools.
-CHECK_AGAIN = timedelta(seconds=30)
 
 
 class PlaceStandbys:
@@ -76,8 +74,7 @@ class PlaceStandbys:
         self._searched: dict[str, datetime] = {}
         # The same for a VM whose copies may stay on a node that could not start it.
         self._paced: dict[str, datetime] = {}
-        # By VM: the earliest time at which its node is asked for its disks again.
-        self._checked: dict[str, datetime] = {}
+        self._disks = DiskChecks(term)
 
     async def reconcile(self) -> None:
         state, now = self._term.state, self._term.clock.now()
@@ -88,7 +85,6 @@ class PlaceStandbys:
             return
         self._searched = {vm_id: until for vm_id, until in self._searched.items() if until > now}
         self._paced = {vm_id: until for vm_id, until in self._paced.items() if until > now}
-        self._checked = {vm_id: until for vm_id, until in self._checked.items() if until > now}
         standbys: dict[str, list[Standby]] = defaultdict(list)
         # By their VM, or else by their tenant: each of a thousand VMs may have its own.
         candidates: dict[str, list[Standby]] = defaultdict(list)
@@ -126,7 +122,7 @@ class PlaceStandbys:
             # a disk has reached the shared pool that the record names. A release may still fail.
             is_changing = vm is not None and (disks_change(vm) or is_being_released(vm))
             may_retire = not is_changing and (node is None or node.unreachable_since is None)
-            if live and may_retire and (vm is None or await self._has_disks(vm, live)):
+            if live and may_retire and await self._disks.copies_may_go(vm_id):
                 seen = tuple(standbys.get(live[0].tenant, ()))
                 with contextlib.suppress(AutomationOnHold):
                     await submit(RetireSeries(vm_id=vm_id, seen=seen))
@@ -134,21 +130,6 @@ class PlaceStandbys:
             await self._follow(standby, vm, node, present_series(series))
         if vm is not None and node is not None:
             await self._note_restart(standby, vm, node)
-
-    async def _has_disks(self, vm: Vm, series: list[StandbySeries]) -> bool:
-        """Return whether a VM's guest has its disks open, or else its node has just found them."""
-        if not (files := unseen_files(vm, series)):
-            return True
-        if vm.id in self._checked:
-            return False
-        self._checked[vm.id] = self._term.clock.now() + CHECK_AGAIN
-        try:
-            why = await missing_file(self._term.sessions.ask, self._term.ids.new, vm, files)
-        except NovacronError as error:
-            why = f"its disks cannot be checked: {error}"
-        if why:
-            log.info("the standby copies of %s are kept: %s", vm.id, why)
-        return not why
 
     async def _follow(
         self, standby: Standby, vm: Vm, node: Node, series: StandbySeries | None

@@ -13,6 +13,7 @@ from controlplane.features.vm_groups.commands.members import TakeStep
 from controlplane.features.vm_groups.commands.plan import Action, Planner, Step, Surroundings
 from controlplane.features.vm_groups.commands.states import Situation, classify, unrecorded_members
 from controlplane.features.vm_groups.services.versions import new_member
+from controlplane.reconcilers.disk_checks import DiskChecks
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.context import Context, Principal, Scope
 from controlplane.services.operation_starts import check_capacity
@@ -68,6 +69,7 @@ class MaintainGroups:
     def __init__(self, term: TermParts, context: Callable[[], Context]) -> None:
         self._term = term
         self._context = context
+        self._disks = DiskChecks(term)
         self._stopwatch = Stopwatch()
         # By group and version: until when no member is added, and why.
         self._refusals: dict[tuple[str, int], tuple[float, str]] = {}
@@ -106,6 +108,8 @@ class MaintainGroups:
         if len(steps) > STEPS_MAX:
             steps = self._term.rng.sample(steps, STEPS_MAX)
         for step in steps:
+            if step.action is Action.DELETE and not await self._disks.copies_may_go(step.vm_id):
+                continue
             try:
                 if step.action is Action.ADD:
                     refusal = await self._add(group, step, around, planner) or refusal
