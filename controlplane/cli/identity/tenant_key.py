@@ -90,6 +90,11 @@ def create(
         output.json(answer.body)
     elif not dry_run and (view := _for_table(output, answer)):
         output.line(f"{view.tenant_name} has the key {view.id}: its new disks are encrypted")
+        if not view.backed_up:
+            output.line(
+                "they are lost with the control plane until a backup has this key: check that "
+                f"with novacron tenant key show {name}"
+            )
         if view.in_clear_total:
             output.line(f"existing data is still in clear: novacron tenant key show {name}")
         if view.other_cells:

@@ -79,7 +79,8 @@ def test_administrator_of_two_tenants_needs_no_tenant_option(admin, api, cell, t
 
     assert ada.does("tenant key create web --dry-run") == "web would get a key\n"
     assert keys(api) == []
-    assert "its new disks are encrypted" in ada.does("tenant key create web")
+    created = ada.does("tenant key create web")
+    assert "its new disks are encrypted\nthey are lost with the control plane until" in created
     assert ada.does("tenant key show web -o name") == f"{keys(api)[0].id}\n"
     ada.fails(Exit.NOT_FOUND, "tenant key create other")
 
