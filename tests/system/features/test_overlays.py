@@ -26,6 +26,14 @@ from tests.lab.scenarios.ovn_cell import (
 
 pytestmark = pytest.mark.lab
 
+# A node computes its flows again once it has connected to another database.
+RECOMPUTE_S = 3.0
+
+
+def is_taken_over(cell: OvnCell, leader: str) -> bool:
+    ovn = cell.cluster()["ovn"]
+    return ovn["state"] == "serving" and ovn["replica"] != leader and cell.are_nodes_connected()
+
 
 def test_guests_talk_across_nodes_apart_from_other_tenants_through_a_move_and_a_failover() -> None:
     with Lab(PLAN) as lab, closing(OvnCell(lab)) as cell, closing(OvnCell(lab, "other")) as other:
@@ -50,9 +58,13 @@ def test_guests_talk_across_nodes_apart_from_other_tenants_through_a_move_and_a_
         mark = talk.mark()
         with ExitStack() as undo:
             ovn_faults.kill(lab, leader, undo)
-            took_s = cell.change_works_after_s(time.monotonic())
+            cell.eventually(lambda: is_taken_over(cell, leader), "another replica to serve OVN")
+            time.sleep(RECOMPUTE_S)
+            # In user space, Open vSwitch may drop a packet whenever its node gets or loses a tap.
+            # So the pings are counted before a VM is added.
             heard = talk.since(mark)
-        print(f"leader killed: {heard}; a change worked after {took_s:.1f} s")
+            cell.change_works_after_s(time.monotonic())
+        print(f"leader killed: {heard}")
         assert heard.lost == 0
 
         assert other.report("stranger").answers(ADDRESSES[ASKER]) == []
