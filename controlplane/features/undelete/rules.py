@@ -20,8 +20,8 @@ R = TypeVar("R", bound=Record)
 
 # For each tenant, of VMs and of volumes. A record takes a few kB of etcd and of each replica.
 KEPT_MAX = 200
-# Beyond that limit, what has existed for less goes first. Otherwise whoever may not purge could
-# push a VM out by creating and deleting others.
+# What has existed for less is counted separately. Otherwise whoever may not purge could push a VM
+# out by creating and deleting others.
 SHORT_LIFE = timedelta(days=1)
 # Purging begins this far above a pool's reserve: a tenth of its size, within these bounds. The
 # upper one is what guests write in two minutes at 1 GiB/s.
@@ -61,19 +61,19 @@ def for_space(sizes: Sequence[tuple[Deleted, int]], needed_bytes: float) -> Iter
 
 def over_limit(records: Iterable[Deleted]) -> Iterator[Deleted]:
     """Yield those beyond ``KEPT_MAX``."""
-    groups = defaultdict[tuple[str, str], list[Deleted]](list)
+    groups = defaultdict[tuple[str, str, bool], list[Deleted]](list)
     for deleted in records:
         if deleted.purge is None:
-            groups[deleted.tenant, deleted.kind].append(deleted)
+            groups[deleted.tenant, deleted.kind, _was_short_lived(deleted)].append(deleted)
     for group in groups.values():
         if len(group) > KEPT_MAX:
-            yield from sorted(group, key=_limit_order)[:-KEPT_MAX]
+            yield from sorted(group, key=purge_order)[:-KEPT_MAX]
 
 
-def _limit_order(deleted: Deleted) -> tuple[bool, tuple[bool, datetime, str]]:
+def _was_short_lived(deleted: Deleted) -> bool:
     item = deleted.vm or deleted.volume
     assert item is not None, "it is one of the two"
-    return deleted.deleted_at - item.created_at >= SHORT_LIFE, purge_order(deleted)
+    return deleted.deleted_at - item.created_at < SHORT_LIFE
 
 
 def why_orphaned(records: Records, deleted: Deleted) -> str:

@@ -16,10 +16,12 @@ from shared.parts.pools import PoolLimits
 from shared.records.deleted import Deleted, KeptImage, PurgeCause
 from shared.records.identity import Tenant
 from shared.records.images import Image
+from shared.records.volumes import Volume
 from shared.runtime.ids import RANDOM_BITS, UNIQUE_LENGTH, base32hex
 from tests.worlds.core.tables import CELL, DATES, NOW, a_cluster, a_vm, restored_cluster, world_of
 
-VM = a_vm()
+VM = replace(a_vm(), created_at=NOW - timedelta(days=2))
+VOLUME = Volume(id="v", name="v", size_gib=1, created_at=VM.created_at, updated_at=NOW)
 
 
 def deleted(name: str, age_h: int = 0, *, automatic: bool = False, **fields: Any) -> Deleted:
@@ -64,15 +66,38 @@ def test_purge_for_space_takes_no_more_than_needed(sizes, needed, purged) -> Non
         ([OLD, NEW], ["old"]),
         ([OLD, EXPIRED], ["expired"]),
         ([OLD, NEW, EXPIRED], ["expired", "old"]),
-        ([OLD, EXPIRED, deleted("young", vm=replace(VM, created_at=NOW))], ["young", "expired"]),
         ([OLD, BEGUN], []),
         ([OLD, replace(NEW, tenant="other")], []),
-        ([OLD, replace(NEW, vm=None)], []),
+        ([OLD, replace(NEW, vm=None, volume=VOLUME)], []),
     ],
 )
 def test_limit_counts_each_tenant_and_kind(more, purged) -> None:
     records = [deleted(f"vm-{number}") for number in range(rules.KEPT_MAX - 1)]
     assert [chosen.name for chosen in rules.over_limit([*records, *more])] == purged
+
+
+YOUNG = {"vm": replace(VM, created_at=NOW - timedelta(hours=20))}
+
+
+@pytest.mark.parametrize(
+    ("earlier", "newest", "purged"),
+    [
+        pytest.param({"automatic": True}, YOUNG, [], id="a young VM after old members"),
+        pytest.param({}, YOUNG, [], id="a young VM after old VMs"),
+        pytest.param({"automatic": True, **YOUNG}, YOUNG, ["0"], id="after young members"),
+        pytest.param(YOUNG, YOUNG, ["0"], id="after young VMs"),
+        pytest.param(YOUNG, {"automatic": True, **YOUNG}, ["newest"], id="a member goes first"),
+    ],
+)
+def test_limit_spares_what_a_person_has_just_deleted(earlier, newest, purged) -> None:
+    records = [deleted(str(number), 1, **earlier) for number in range(rules.KEPT_MAX)]
+    chosen = rules.over_limit([*records, deleted("newest", **newest)])
+    assert [each.name for each in chosen] == purged
+
+
+def test_creating_and_deleting_vms_pushes_out_no_older_one() -> None:
+    young = [deleted(f"young-{number:03}", **YOUNG) for number in range(rules.KEPT_MAX + 50)]
+    assert list(rules.over_limit([OLD, EXPIRED, *young])) == young[:50]
 
 
 @pytest.mark.parametrize(
