@@ -5,7 +5,10 @@ Otherwise only a start notices that a disk is lost.
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Awaitable, Callable, Iterable
+
+from msgspec import Struct
 
 from shared.derived.standby_rules import copies_elsewhere
 from shared.derived.states import vm_phase
@@ -16,6 +19,13 @@ from shared.messages.queries import Query, QueryKind
 from shared.model import Vm, VmPhase
 from shared.records.standbys import StandbySeries
 from shared.runtime.codec import pack, unpack
+
+log = logging.getLogger(__name__)
+
+
+class PoolFiles(Struct, frozen=True):
+    names: frozenset[str]
+    is_whole: bool
 
 
 def unseen_files(vm: Vm, series: Iterable[StandbySeries]) -> dict[str, set[str]]:
@@ -31,24 +41,26 @@ def unseen_files(vm: Vm, series: Iterable[StandbySeries]) -> dict[str, set[str]]
     return files
 
 
-async def missing_file(
-    ask: Callable[[str, Query], Awaitable[bytes]],
-    new_id: Callable[[str], str],
-    vm: Vm,
-    files: dict[str, set[str]],
-) -> str:
-    """Return, in words, which of ``files`` the VM's node may lack; empty if it has all."""
-    for pool, names in files.items():
-        payload = pack(ListPool(name=pool))
-        query = Query(
-            id=new_id("query"), kind=QueryKind.POOL, vm_id="", domain_name="", payload=payload
-        )
-        try:
-            listing = unpack(await ask(vm.status.node or "", query), PoolListing)
-        except NovacronError as error:
-            return f"its disks cannot be checked until its node answers ({error})"
-        if missing := names - {volume.name for volume in listing.volumes}:
-            if listing.omitted:
-                return f"its disks cannot be checked among the many files of pool {pool!r}"
-            return f"its node does not find {min(missing)!r} in pool {pool!r}"
-    return ""
+async def list_files(
+    ask: Callable[[str, Query], Awaitable[bytes]], query_id: str, node_id: str, pool: str
+) -> PoolFiles | None:
+    """Return what a node finds in a pool; None if it does not answer."""
+    payload = pack(ListPool(name=pool))
+    query = Query(id=query_id, kind=QueryKind.POOL, vm_id="", domain_name="", payload=payload)
+    try:
+        listing = unpack(await ask(node_id, query), PoolListing)
+    except NovacronError as error:
+        log.info("%s cannot list pool %r: %s", node_id, pool, error)
+        return None
+    return PoolFiles(frozenset(volume.name for volume in listing.volumes), not listing.omitted)
+
+
+def missing_file(names: set[str], pool: str, found: PoolFiles | None) -> str:
+    """Return, in words, which of ``names`` a VM's node may lack; empty if it has all."""
+    if found is None:
+        return "its disks cannot be checked until its node answers"
+    if not (missing := names - found.names):
+        return ""
+    if not found.is_whole:
+        return f"its disks cannot be checked among the many files of pool {pool!r}"
+    return f"its node does not find {min(missing)!r} in pool {pool!r}"

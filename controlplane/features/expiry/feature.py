@@ -9,7 +9,7 @@ from controlplane.services.extensions import Checks
 
 
 def _on_term(setup: TermSetup) -> None:
-    setup.run_periodically(ExpireVms(setup.term))
+    setup.run_periodically(ExpireVms(setup.term, setup.tasks))
 
 
 FEATURE = Feature(

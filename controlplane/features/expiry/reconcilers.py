@@ -37,9 +37,9 @@ class ExpireVms:
     name = "expiry"
     period_s = 5.0
 
-    def __init__(self, term: TermParts) -> None:
+    def __init__(self, term: TermParts, tasks: asyncio.TaskGroup) -> None:
         self._term = term
-        self._disks = DiskChecks(term)
+        self._disks = DiskChecks(term, tasks)
         # By VM id: the expiry whose retention is being timed, and when this leader first saw it.
         self._watched: dict[str, tuple[Expiry, float]] = {}
 
@@ -59,12 +59,12 @@ class ExpireVms:
                 await self._submit(ExpireVm(vm_id=vm_id, seen=vm.expiry))
             elif has_expired_early(vm, now) and self._term.applier.trusts_clock(now):
                 await self._submit(UndoExpiry(vm_id=vm_id, seen=vm.expiry))
-            elif count := await self._due_count(vm, vm.expiry, now, cluster.epoch):
+            elif count := self._due_count(vm, vm.expiry, now, cluster.epoch):
                 await self._submit(count)
                 if (counted := state.find(Vm, vm_id)) and counted.expiry:
                     self._watch(vm_id, counted.expiry)
 
-    async def _due_count(
+    def _due_count(
         self, vm: Vm, expiry: Expiry, now: datetime, epoch: int
     ) -> CountRetention | None:
         retention = expiry.retention
@@ -72,14 +72,14 @@ class ExpireVms:
             return None if retention is None else CountRetention(vm_id=vm.id, seen=expiry)
         if retention is None or retention.epoch != epoch:
             # Without a retention, its first count deletes the VM.
-            if not expiry.keep_s and not await self._disks.copies_may_go(vm.id):
+            if not expiry.keep_s and self._disks.obstacle(vm.id):
                 return None
             return CountRetention(vm_id=vm.id, seen=expiry)
         watched_s = self._watch(vm.id, expiry)
         if retention.kept_s + watched_s >= expiry.keep_s:
             if deletion_obstacle(vm, self._term.state.find(Node, vm.status.node or "")):
                 return None
-            if not await self._disks.copies_may_go(vm.id):
+            if self._disks.obstacle(vm.id):
                 return None
         elif watched_s < max(CHECKPOINT_MIN_S, expiry.keep_s / CHECKPOINTS):
             return None

@@ -51,7 +51,9 @@ def _defaults(ports: Ports) -> None:
 def _on_term(setup: TermSetup) -> None:
     term = setup.term
     setup.run_once_used(
-        (Standby, StandbySeries), TransferCopies(term).run, PlaceStandbys(term, setup.capacity)
+        (Standby, StandbySeries),
+        TransferCopies(term).run,
+        PlaceStandbys(term, setup.capacity, setup.tasks),
     )
     setup.run_once_used((Volume,), SalvageVolumes(term))
 

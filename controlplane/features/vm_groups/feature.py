@@ -30,7 +30,9 @@ def _on_replica(setup: ReplicaSetup) -> None:
 
 def _on_term(setup: TermSetup) -> None:
     term, context = setup.term, setup.replica.context
-    setup.run_once_used((VmGroup,), MaintainGroups(term, context), AutoscaleGroups(term, context))
+    setup.run_once_used(
+        (VmGroup,), MaintainGroups(term, context, setup.tasks), AutoscaleGroups(term, context)
+    )
 
 
 FEATURE = Feature(

@@ -5,10 +5,12 @@ It only writes records; ``transfers.py`` has the nodes follow them.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections import defaultdict, deque
 from datetime import datetime, timedelta
+from itertools import chain
 
 from controlplane.commands.restored import is_recovering
 from controlplane.features.standbys.commands.series import (
@@ -25,7 +27,7 @@ from controlplane.features.standbys.reconcilers.refusals import (
     StartRefusals,
     is_forbidden,
 )
-from controlplane.reconcilers.disk_checks import DiskChecks
+from controlplane.reconcilers.disk_checks import ASKING, DiskChecks
 from controlplane.reconcilers.placement.capacity import Capacity
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.rules.masks import PlacementRules
@@ -63,7 +65,7 @@ class PlaceStandbys:
     name = "standbys"
     period_s = 1.0
 
-    def __init__(self, term: TermParts, capacity: Capacity) -> None:
+    def __init__(self, term: TermParts, capacity: Capacity, tasks: asyncio.TaskGroup) -> None:
         self._term = term
         self._capacity = capacity
         self._rules = PlacementRules(term.state)
@@ -74,7 +76,9 @@ class PlaceStandbys:
         self._searched: dict[str, datetime] = {}
         # The same for a VM whose copies may stay on a node that could not start it.
         self._paced: dict[str, datetime] = {}
-        self._disks = DiskChecks(term)
+        self._disks = DiskChecks(term, tasks)
+        # VMs whose node is listing their pools. A round may take longer than the answer is valid.
+        self._asked: set[str] = set()
 
     async def reconcile(self) -> None:
         state, now = self._term.state, self._term.clock.now()
@@ -96,8 +100,9 @@ class PlaceStandbys:
             copied = {stored.record.vm for stored in state.all_of(StandbySeries)}
             self._round.extend(sorted(covered | copied))
         await self._refusals.check_next()
-        for _ in range(min(CHECKS_MAX, len(self._round))):
-            vm_id = self._round.popleft()
+        asked, self._asked = sorted(self._asked), set()
+        turn = (self._round.popleft() for _ in range(min(CHECKS_MAX, len(self._round))))
+        for vm_id in chain(asked, turn):
             try:
                 await self._reconcile_vm(vm_id, standbys, candidates)
             except (Conflict, NotFound) as changed:
@@ -122,7 +127,7 @@ class PlaceStandbys:
             # a disk has reached the shared pool that the record names. A release may still fail.
             is_changing = vm is not None and (disks_change(vm) or is_being_released(vm))
             may_retire = not is_changing and (node is None or node.unreachable_since is None)
-            if live and may_retire and await self._disks.copies_may_go(vm_id):
+            if live and may_retire and self._has_disks(vm_id):
                 seen = tuple(standbys.get(live[0].tenant, ()))
                 with contextlib.suppress(AutomationOnHold):
                     await submit(RetireSeries(vm_id=vm_id, seen=seen))
@@ -130,6 +135,13 @@ class PlaceStandbys:
             await self._follow(standby, vm, node, present_series(series))
         if vm is not None and node is not None:
             await self._note_restart(standby, vm, node)
+
+    def _has_disks(self, vm_id: str) -> bool:
+        if (obstacle := self._disks.obstacle(vm_id)) == ASKING:
+            self._asked.add(vm_id)
+        elif obstacle:
+            log.debug("the standby copies of %s are kept: %s", vm_id, obstacle)
+        return not obstacle
 
     async def _follow(
         self, standby: Standby, vm: Vm, node: Node, series: StandbySeries | None

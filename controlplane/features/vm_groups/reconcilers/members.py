@@ -66,10 +66,12 @@ class MaintainGroups:
     name = "VM groups"
     period_s = 1.0
 
-    def __init__(self, term: TermParts, context: Callable[[], Context]) -> None:
+    def __init__(
+        self, term: TermParts, context: Callable[[], Context], tasks: asyncio.TaskGroup
+    ) -> None:
         self._term = term
         self._context = context
-        self._disks = DiskChecks(term)
+        self._disks = DiskChecks(term, tasks)
         self._stopwatch = Stopwatch()
         # By group and version: until when no member is added, and why.
         self._refusals: dict[tuple[str, int], tuple[float, str]] = {}
@@ -108,7 +110,7 @@ class MaintainGroups:
         if len(steps) > STEPS_MAX:
             steps = self._term.rng.sample(steps, STEPS_MAX)
         for step in steps:
-            if step.action is Action.DELETE and not await self._disks.copies_may_go(step.vm_id):
+            if step.action is Action.DELETE and self._disks.obstacle(step.vm_id):
                 continue
             try:
                 if step.action is Action.ADD:
