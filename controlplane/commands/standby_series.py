@@ -37,11 +37,15 @@ def why_copies_stay(vm: Vm, series: Iterable[StandbySeries]) -> str:
     return f"a disk is missing, {ONLY_DATA}"
 
 
-def deletion_refused(vm: Vm, why: str) -> StateConflict:
+def purge_by_administrator(vm: Vm) -> str:
+    return f"have an administrator give the data up (novacron vm rm {vm.name} --purge)"
+
+
+def deletion_refused(vm: Vm, why: str, purge: str = "") -> StateConflict:
+    purge = purge or f"give the data up (novacron vm rm {vm.name} --purge)"
     return StateConflict(
         f"cannot delete {vm.name!r}: {why}, and an undelete would not restore them. Start it from "
-        f"a copy (novacron standby start {vm.name}), or give the data up (novacron vm rm "
-        f"{vm.name} --purge)"
+        f"a copy (novacron standby start {vm.name}), or {purge}"
     )
 
 

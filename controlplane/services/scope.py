@@ -12,6 +12,7 @@ from typing import Any, NewType, TypeVar, cast
 
 from controlplane.commands.deleted.keeping import why_final
 from controlplane.commands.standby_series import why_copies_stay
+from controlplane.ports.stored_disks import unseen_files
 from controlplane.services.context import EVERY_TENANT, Context, Permission, Principal
 from controlplane.services.other_tenants import other_tenants_hint
 from controlplane.state.cluster_state import ClusterState, Versioned
@@ -60,11 +61,18 @@ def authorize_purge(context: Context, principal: Principal, item: Vm | Volume) -
     state = context.state
     if Permission.VMS_PURGE in principal.permissions or why_final(state, item):
         return
-    if isinstance(item, Vm) and why_copies_stay(item, state.standby_series_of(item.id)):
-        return
+    remedy = f"delete {item.name!r} without --purge, or ask an administrator of its tenant"
+    if isinstance(item, Vm):
+        series = state.standby_series_of(item.id)
+        if why_copies_stay(item, series):
+            return
+        if unseen_files(item, series):
+            remedy = (
+                f"an administrator must purge {item.name!r}. It has standby copies, so a deletion "
+                "without --purge works only while its node finds its disks"
+            )
     raise Forbidden(
-        f"{principal.name} does not have the permission {Permission.VMS_PURGE.value}: delete "
-        f"{item.name!r} without --purge, or ask an administrator of its tenant"
+        f"{principal.name} does not have the permission {Permission.VMS_PURGE.value}: {remedy}"
     )
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 
 import pytest
+from msgspec.structs import replace
 
 from controlplane.commands.expiry import ExpiryPatch
 from controlplane.commands.identity.tenants import CreateTenant
@@ -14,6 +15,7 @@ from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
+from controlplane.services.context import Permission
 from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
@@ -22,7 +24,7 @@ from controlplane.services.vm.migrations import migrate_vm, plan_migration
 from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm, delete_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
 from shared.derived.states import VmAction
-from shared.errors import StateConflict
+from shared.errors import Forbidden, StateConflict
 from shared.model import BootSpec, DiskSpec, Power, VmSpec
 from shared.parts.attachments import PoolFile
 from shared.records.identity import Tenant
@@ -270,8 +272,12 @@ def test_copies_outlast_an_expiry_and_a_deletion_until_the_node_has_found_the_di
         await asyncio.sleep(5)  # until the captured files are deleted
         context = bench.cluster.context()
         bench.node.crash_agent()
-        with pytest.raises(StateConflict, match=r"cannot be checked .*only data.*--purge"):
-            await delete_vm(context, ADMIN, "web-1")
+        operator = replace(ADMIN, permissions=ADMIN.permissions - {Permission.VMS_PURGE})
+        refusal = r"cannot be checked .*only data.*an administrator.*--purge"
+        with pytest.raises(StateConflict, match=refusal):
+            await delete_vm(context, operator, "web-1")
+        with pytest.raises(Forbidden, match=r"an administrator must purge .* finds its disks"):
+            await delete_vm(context, operator, "web-1", purge=True)
         bench.node.start_agent()
         with unmounted(bench.node):
             expiry = ExpiryPatch(for_s=60, keep_s=60)
