@@ -8,8 +8,9 @@ from functools import partial
 
 from controlplane.commands.expiry import PRINCIPAL
 from controlplane.commands.guard.holds import restore_hold
-from controlplane.commands.standby_series import why_copies_stay
+from controlplane.commands.standby_series import ONLY_DATA, purge_by_administrator, why_copies_stay
 from controlplane.features.expiry.commands import deletion_obstacle
+from controlplane.ports.stored_disks import unseen_files
 from controlplane.services.context import Context, Principal
 from controlplane.services.issue import NAME, Issue, minute
 from controlplane.services.schemas.finding_views import FindingCode
@@ -108,7 +109,7 @@ def _issues(
     at = expiry.earliest_deletion(now)
     if vm.protected or at is None or (expiry.until is None and at - now > NOTICE):
         return
-    obstacle = (deletion_obstacle(vm, node) or why_copies_stay(vm, series)) if at <= now else ""
+    obstacle = _obstacle(vm, node, list(series)) if at <= now else ""
     yield issue(
         code=FindingCode.VM_EXPIRED,
         detail="has expired, and will be deleted with its disks",
@@ -116,3 +117,14 @@ def _issues(
         remedy=f"to keep it: start it, or {_POSTPONE}",
         since=expiry.expired_at,
     )
+
+
+def _obstacle(vm: Vm, node: Node | None, series: list[StandbySeries]) -> str:
+    """Return why a VM still exists after its retention."""
+    why = deletion_obstacle(vm, node) or why_copies_stay(vm, series)
+    is_unreachable = node is not None and node.unreachable_since is not None
+    if (why and not is_unreachable) or not unseen_files(vm, series):
+        return why
+    # Only the leader knows the node's answer, and deletes the VM as soon as that has its disks.
+    why = why or f"its node has not found its disks, {ONLY_DATA}"
+    return f"{why}. Repair its node or pool, or {purge_by_administrator(vm)}"

@@ -13,6 +13,7 @@ from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vm_patch import VmPatch
+from controlplane.features.expiry.checks import check_expiries
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.context import Permission
@@ -284,6 +285,9 @@ def test_copies_outlast_an_expiry_and_a_deletion_until_the_node_has_found_the_di
             await change_vm(context, ADMIN, "web-1", VmPatch(expiry=expiry))
             await asyncio.sleep(300)
             assert bench.copies
+            (issue,) = await check_expiries(context, ADMIN, True)
+            assert "the deletion waits: its node has not found its disks" in issue.own
+            assert "novacron vm rm web-1 --purge" in issue.own
         bench.cluster.observe(DeleteAsked(bench.vm_id))
         await bench.until(lambda: not context.state.standby_series_of(bench.vm_id), 100)
 

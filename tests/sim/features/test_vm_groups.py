@@ -93,7 +93,31 @@ def test_a_member_with_standby_copies_is_deleted_only_once_its_node_finds_its_di
             await asyncio.sleep(200)
             assert bench.vm("web-1").spec.power is Power.STOPPED
             assert usable_copies(replay.series.values())
+            assert "web-1 is not deleted: its node does not find" in bench.group.status.problem
         await bench.until(lambda: vm_id not in replay.vms)
+        assert bench.group.status.problem == ""
+
+    run(story)
+
+
+def test_deletion_of_a_group_names_the_member_with_copies_on_a_dead_node() -> None:
+    async def story(bench: GroupBench) -> None:
+        await bench.begin_ready(count=1)
+        context, node = bench.cluster.context(), bench.node_of("web-1")
+        await create_standby(context, ADMIN, NewStandby(name="web", vm="web-1", every_s=3600))
+        await bench.until(lambda: usable_copies(bench.judge.replay.series.values()))
+        await asyncio.sleep(5)  # until the captured files are deleted
+        with unmounted(node):
+            await delete_item(context, ADMIN, VM_GROUP_KIND, "web")
+            await bench.until(lambda: bench.group.status.problem)
+            node.crash_agent()
+        await until_silent(bench, node)
+        await bench.until(lambda: "until its node answers" in bench.group.status.problem)
+        assert "novacron vm rm web-1 --purge" in bench.group.status.problem
+        bench.cluster.observe(DeleteAsked(bench.vm("web-1").id))
+        await delete_vm(context, ADMIN, "web-1", purge=True)
+        await bench.until(lambda: bench.group is None)
+        node.start_agent()
 
     run(story)
 

@@ -8,12 +8,13 @@ from collections.abc import Callable
 
 from controlplane.commands.preconditions import Conditional
 from controlplane.commands.restored import is_recovering
+from controlplane.commands.standby_series import ONLY_DATA, purge_by_administrator
 from controlplane.features.vm_groups.commands.groups import NoteProblem
 from controlplane.features.vm_groups.commands.members import TakeStep
 from controlplane.features.vm_groups.commands.plan import Action, Planner, Step, Surroundings
 from controlplane.features.vm_groups.commands.states import Situation, classify, unrecorded_members
 from controlplane.features.vm_groups.services.versions import new_member
-from controlplane.reconcilers.disk_checks import DiskChecks
+from controlplane.reconcilers.disk_checks import ASKING, DiskChecks
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.services.context import Context, Principal, Scope
 from controlplane.services.operation_starts import check_capacity
@@ -105,13 +106,11 @@ class MaintainGroups:
         state = self._term.state
         members = classify(state, state.members_of(group.id), around.ages)
         planner = Planner(group, members, around, unrecorded_members(state, group))
-        steps, refusal = list(planner.steps()), ""
+        (steps, waits), refusal = self._possible_steps(planner), ""
         # Refused steps count too, so the order must not let the same ones come first for ever.
         if len(steps) > STEPS_MAX:
             steps = self._term.rng.sample(steps, STEPS_MAX)
         for step in steps:
-            if step.action is Action.DELETE and self._disks.obstacle(step.vm_id):
-                continue
             try:
                 if step.action is Action.ADD:
                     refusal = await self._add(group, step, around, planner) or refusal
@@ -124,8 +123,25 @@ class MaintainGroups:
         if refusal and not planner.stuck and not planner.frees_capacity():
             present = f"{group.wanted - max(0, planner.missing())} of {group.wanted} members"
             problem = f"{present}, and no more can be added: {refusal}"
+        problem = ". ".join(filter(None, (problem, waits)))
         if problem != group.status.problem and state.get(VmGroup, group.id) is not None:
             await self._term.applier.submit(NoteProblem(group_id=group.id, problem=problem))
+
+    def _possible_steps(self, planner: Planner) -> tuple[list[Step], str]:
+        """Return the due steps that endanger no standby copies, and why another one waits."""
+        steps: list[Step] = []
+        waits = ""
+        for step in planner.steps():
+            why = self._disks.obstacle(step.vm_id) if step.action is Action.DELETE else ""
+            if not why:
+                steps.append(step)
+            elif why != ASKING and not waits:
+                vm = self._term.state.vms[step.vm_id].record
+                waits = (
+                    f"{vm.name} is not deleted: {why}, {ONLY_DATA}. Repair its node or pool, or "
+                    f"{purge_by_administrator(vm)}"
+                )
+        return steps, waits
 
     async def _add(self, group: VmGroup, step: Step, around: Surroundings, planner: Planner) -> str:
         """Add a member; return why that is not possible."""
