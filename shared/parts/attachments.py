@@ -191,7 +191,7 @@ class VmSnapshot(Struct, frozen=True, kw_only=True, gc=False):
     """A snapshot of a VM's disks: ``files`` hold their state, and do not change any more.
 
     ``quiesced``: the guest's filesystems were frozen. ``replaced``: a restore has replaced these
-    disks, maybe not all of the VM's; the snapshot is kept for ``deleted_vms.keep_s``.
+    disks, maybe not all of the VM's; the snapshot is kept for up to ``deleted_vms.keep_s``.
     ``uefi_variables`` are the VM's from before, None if the restore left them.
     ``temporary``: a clone reads its files, so none of them is merged; users do not see it.
     """

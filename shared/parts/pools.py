@@ -13,6 +13,9 @@ _SMALL_POOL_RESERVE = 0.1
 STALL_UNRESPONSIVE, STALL_FULL = "unresponsive", "full"
 # Outlasts the restart of a switch, and the failover of an NFS server.
 ACCESS_LOSS_AFTER_S = 180
+# Purging begins this far above a pool's reserve: a tenth of its size, within these bounds. The
+# upper one is what guests write in two minutes at 1 GiB/s.
+MARGIN_FRACTION, MARGIN_MIN_GIB, MARGIN_MAX_GIB = 0.1, 1.0, 128.0
 
 
 class CephSource(Struct, frozen=True, kw_only=True, gc=False):
@@ -49,6 +52,11 @@ class PoolLimits(Struct, frozen=True, kw_only=True, gc=False):
     def copy_reserve_gib(self, size_gib: float) -> float:
         """Return the space that copies leave free in a pool of this size."""
         return max(self.keep_free_gib(size_gib), COPY_RESERVE_GIB)
+
+    def purge_below_gib(self, size_gib: float) -> float:
+        """Return the free space below which a pool keeps no deleted or replaced disks."""
+        margin_gib = min(max(size_gib * MARGIN_FRACTION, MARGIN_MIN_GIB), MARGIN_MAX_GIB)
+        return self.copy_reserve_gib(size_gib) + margin_gib
 
 
 DEFAULT_LIMITS = PoolLimits()

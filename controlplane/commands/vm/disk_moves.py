@@ -121,7 +121,8 @@ class MoveDisk(Struct, frozen=True, kw_only=True, tag="move_disk"):
             yield FieldError("", "key_unavailable", why)
         if vm.disks.snapshots:
             why = (
-                f"{vm.name!r} has snapshots, which would stay in clear: delete them first "
+                f"{vm.name!r} has snapshots, which would stay in clear: delete "
+                f"{', '.join(repr(snapshot.name) for snapshot in vm.disks.snapshots)} first "
                 f"(novacron vm snapshot ls {vm.name})"
             )
             yield FieldError("", "has_snapshots", why)

@@ -428,7 +428,7 @@ class FreeSpace(_Loop):
     def _below_gib(self, facts: PoolFacts) -> float:
         pool = self._state.named(Pool, facts.name)
         limits = DEFAULT_LIMITS if pool is None else pool.limits
-        return rules.purge_below_gib(limits, facts.capacity_gib)
+        return limits.purge_below_gib(facts.capacity_gib)
 
     async def _free(self, place: Place, node_id: str, facts: PoolFacts) -> None:
         # Read first: a purge that ends meanwhile must not count as neither begun nor freed.

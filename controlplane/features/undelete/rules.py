@@ -10,7 +10,6 @@ from typing import Protocol, TypeVar
 from controlplane.commands.restored import may_lack_record
 from shared.derived.deleted import base_images, disk_pools
 from shared.model import DEFAULT_TENANT, Record
-from shared.parts.pools import PoolLimits
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted, KeptImage
 from shared.records.identity import Tenant
@@ -23,9 +22,6 @@ KEPT_MAX = 200
 # What has existed for less is counted separately. Otherwise whoever may not purge could push a VM
 # out by creating and deleting others.
 SHORT_LIFE = timedelta(days=1)
-# Purging begins this far above a pool's reserve: a tenth of its size, within these bounds. The
-# upper one is what guests write in two minutes at 1 GiB/s.
-MARGIN_FRACTION, MARGIN_MIN_GIB, MARGIN_MAX_GIB = 0.1, 1.0, 128.0
 
 
 class Records(Protocol):
@@ -42,12 +38,6 @@ def purge_order(deleted: Deleted) -> tuple[bool, datetime, str]:
 def is_confirmed(deleted: Deleted, epoch: int) -> bool:
     """Return whether no restore can have lost an undelete."""
     return deleted.epoch == epoch
-
-
-def purge_below_gib(limits: PoolLimits, size_gib: float) -> float:
-    """Return the free space below which a pool keeps no deleted disks."""
-    margin_gib = min(max(size_gib * MARGIN_FRACTION, MARGIN_MIN_GIB), MARGIN_MAX_GIB)
-    return limits.copy_reserve_gib(size_gib) + margin_gib
 
 
 def for_space(sizes: Sequence[tuple[Deleted, int]], needed_bytes: float) -> Iterator[Deleted]:

@@ -397,7 +397,7 @@ async def test_headers_decide_what_is_shown_and_never_switch_encryption_off(
         ("new", "actions/create-template", {"name": "gold"}, "--allow-clear"),
         ("new", "actions/encrypt", {}, "no disk in clear"),
         ("old", "actions/clone", {"name": "copy"}, "novacron vm encrypt old"),
-        ("snapped", "actions/encrypt", {}, "delete them first"),
+        ("snapped", "actions/encrypt", {}, "delete 's' first"),
     ],
 )
 async def test_refusals_have_a_remedy(

@@ -106,7 +106,7 @@ def test_creating_and_deleting_vms_pushes_out_no_older_one() -> None:
 )
 def test_purging_begins_above_the_reserve(size_gib, keep_free_percent, below_gib) -> None:
     limits = PoolLimits(keep_free_percent=keep_free_percent)
-    assert rules.purge_below_gib(limits, size_gib) == below_gib
+    assert limits.purge_below_gib(size_gib) == below_gib
 
 
 def over(image: str, *, copied: bool = False) -> dict[str, Any]:
