@@ -155,6 +155,7 @@ class _Restore:
             now,
             IdSource(self._own.cell, self._clock, self._rng),
             self._asked.also_awaited,
+            undo_revocations=undo,
         )
         return Plan(
             summary=summary,

@@ -29,6 +29,7 @@ from shared.errors import RecordUnreadable
 from shared.journals.backups import RestoreJournal
 from shared.journals.rebalancing import REBALANCE
 from shared.model import Node, NodeState, Operation, Problem, Record, Vm
+from shared.parts.audit import FieldChange
 from shared.parts.node_power import ended_boot
 from shared.parts.restores import ENTRIES_PER_S, NUMBERS_PER_S, NodeRecovery, Restored
 from shared.records.admission import Admission, JoinToken
@@ -51,6 +52,9 @@ RESTORED_LEVEL_MIN = 2
 EARLIER_GAPS_MAX = 32
 
 BY = "novacron cluster restore"
+ACTION = "cluster.restore"
+# The field in the audit record of a restore that has undone the revocations after a ``seq``.
+UNDONE_AFTER = "revocations_undone_after"
 
 
 class Ids(Protocol):
@@ -84,6 +88,8 @@ def make_restoration(
     now: datetime,
     ids: Ids,
     also_awaited: Sequence[str] = (),
+    *,
+    undo_revocations: bool = False,
 ) -> Restoration:
     """Return the data to write for a backup's keys, in a new epoch.
 
@@ -93,7 +99,7 @@ def make_restoration(
     builder = _RestorationBuilder(header, epoch, now, ids)
     for key, value in items:
         builder.take(key, value)
-    return builder.finished(also_awaited)
+    return builder.finished(also_awaited, undo_revocations)
 
 
 class _RestorationBuilder:
@@ -215,7 +221,7 @@ class _RestorationBuilder:
             "the request if needed",
         )
 
-    def finished(self, also_awaited: Sequence[str]) -> Restoration:
+    def finished(self, also_awaited: Sequence[str], undo_revocations: bool) -> Restoration:
         if self._cluster is None:
             raise RecordUnreadable("the backup does not contain a cluster")
         new = [name for name in dict.fromkeys(also_awaited) if name not in self._nodes]
@@ -239,6 +245,9 @@ class _RestorationBuilder:
         )
         audit, *others = self._history(cluster)
         assert isinstance(audit, AuditRecord), "the restore itself comes first"
+        if undo_revocations:
+            undone = FieldChange(object=cluster.id, field=UNDONE_AFTER, after=self._before.seq)
+            audit = replace(audit, changes=(undone,))
         chained = cluster.schema_level >= AUDIT_LEVEL
         if chained:
             audit = first_after_restore(audit, self._before.audit)
@@ -265,7 +274,7 @@ class _RestorationBuilder:
         audit = AuditRecord(
             seq=seq + 1,
             id=self._ids.new("audit"),
-            action="cluster.restore",
+            action=ACTION,
             object=cluster.id,
             at=self._now,
             by=BY,

@@ -12,6 +12,7 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.cluster_backup.restoration import ACTION, UNDONE_AFTER
 from controlplane.store import keys
 from shared.errors import RecordUnreadable
 from shared.model import Record
@@ -24,6 +25,7 @@ from shared.runtime.codec import pack, unpack
 
 Items = Sequence[tuple[str, bytes]]
 _Access = ApiKey | User | ServiceAccount | IdentityProvider
+_ByObject = dict[str, list[AuditRecord]]
 
 _KINDS: dict[type[Record], str] = {
     ApiKey: "api_key",
@@ -31,7 +33,8 @@ _KINDS: dict[type[Record], str] = {
     ServiceAccount: "service_account",
     IdentityProvider: "identity_provider",
 }
-_JOINS = ("node.admitted", "node.waits_for_approval")
+_REVOKED = "node.revoked"
+_OF_NODES = (_REVOKED, "node.admitted", "node.waits_for_approval")
 # Logins and reads, which nobody repeats.
 _NO_CHANGES = ("session.", "login_link.", "backup.list_files", "backup.download_files")
 # An audit record has a long value only as the beginning of a text.
@@ -48,8 +51,9 @@ class LaterChanges:
     def __init__(self) -> None:
         self.until: datetime | None = None
         self.actions: Counter[str] = Counter()
-        self.of_accounts: dict[str, list[AuditRecord]] = {}
-        self.revoked_nodes: dict[str, datetime] = {}
+        self._of_access: list[AuditRecord] = []
+        # By a record's ``seq``, that of the restore that has undone it.
+        self._undone: dict[int, int] = {}
 
     def add(self, records: Iterable[AuditRecord]) -> None:
         """Take records in their order."""
@@ -58,12 +62,30 @@ class LaterChanges:
             if record.refused or record.action.startswith(_NO_CHANGES):
                 continue
             self.actions[record.action] += 1
-            if record.action.partition(".")[0] in _KINDS.values():
-                self.of_accounts.setdefault(record.object, []).append(record)
-            elif record.action == "node.revoked":
-                self.revoked_nodes[record.object] = record.at
-            elif record.action in _JOINS:
-                self.revoked_nodes.pop(record.object, None)
+            if record.action == ACTION:
+                self._add_restore(record)
+            elif record.action in _OF_NODES or record.action.partition(".")[0] in _KINDS.values():
+                self._of_access.append(record)
+
+    def _add_restore(self, restore: AuditRecord) -> None:
+        # A backup from between a change and its undo has put the change into effect again.
+        self._undone = {
+            seq: undo for seq, undo in self._undone.items() if not seq <= restore.previous < undo
+        }
+        for _, after in _values([restore], UNDONE_AFTER):
+            for record in self._of_access:
+                if isinstance(after, int) and record.seq > after:
+                    self._undone.setdefault(record.seq, restore.seq)
+
+    def in_effect(self) -> tuple[_ByObject, _ByObject]:
+        """Return the records of accounts, and those of nodes, that no restore has undone."""
+        accounts: _ByObject = {}
+        nodes: _ByObject = {}
+        for record in self._of_access:
+            if record.seq not in self._undone:
+                by_object = nodes if record.action in _OF_NODES else accounts
+                by_object.setdefault(record.object, []).append(record)
+        return accounts, nodes
 
 
 class Revocations(Struct, frozen=True):
@@ -85,8 +107,9 @@ def last_seq(items: Items) -> int:
 
 def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
     result, revoked, unclear = dict(items), list[str](), list[str]()
+    accounts, nodes = later.in_effect()
     for key, record in _access_records(items):
-        word, audited = _KINDS[type(record)], later.of_accounts.get(record.id, ())
+        word, audited = _KINDS[type(record)], accounts.get(record.id, ())
         name = f"{word.replace('_', ' ')} {record.name or record.id}"
         if any(entry.action == f"{word}.delete" for entry in audited):
             del result[key]
@@ -102,7 +125,10 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             result[key] = pack(reduced)
             revoked.append(f"rights of {name}")
         unclear += (f"{name} ({doubt})" for doubt in sorted(doubts))
-    for node, at in later.revoked_nodes.items():
+    for node, entries in nodes.items():
+        if entries[-1].action != _REVOKED:
+            continue
+        at = entries[-1].at
         admission = Admission(id=node, address="", approved=False, created_at=at, revoked_at=at)
         result[keys.record_key(admission)] = pack(admission)
         revoked.append(f"node {node}")

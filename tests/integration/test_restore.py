@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
+import sqlite3
 import stat
-from contextlib import AsyncExitStack
+from contextlib import AsyncExitStack, closing
 from pathlib import Path
 
 import msgspec
@@ -12,6 +13,7 @@ import pytest
 from controlplane.cli.core.errors import Exit
 from controlplane.services.schemas.cluster_views import ClusterView
 from controlplane.services.schemas.views import EventList
+from controlplane.startup.replica_files import history_file
 from shared.model import NodeState, VmPhase
 from tests.integration.replica_api import BASE, until
 from tests.integration.simulated_agent import WitnessNode
@@ -84,6 +86,34 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         assert (await novacron(world, "vm", "ls", token=stolen["token"])).code == Exit.AUTH
         await history_goes_on(world)
         await world.api.done(await world.api.create("later", disks=DISK))
+
+
+async def test_an_undo_of_revocations_outlasts_the_next_restore(tmp_path: Path) -> None:
+    async with AsyncExitStack() as stack:
+        world = await stack.enter_async_context(new_world(SHORT_LEASE))
+        key, backup = await service_key(world), tmp_path / "cell.backup"
+        assert (await novacron(world, "cluster", "backup", str(backup))).code == 0
+        await world.api.send("DELETE", f"{BASE}/api-keys/{key['id']}")
+        await until_copied(world, "api_key.delete")
+        assert world.replica.terminate() == 0
+        await stack.enter_async_context(another_etcd(world))
+        assert (await restore(world, backup, "--yes", "--undo-revocations")).code == 0
+        world.replica.restart()
+        await until_copied(world, "cluster.restore")
+        assert world.replica.terminate() == 0
+        await stack.enter_async_context(another_etcd(world))
+
+        plan = (await restore(world, backup)).errors
+        assert "api_key.delete (1)" in plan
+        assert "revoked again" not in plan
+
+
+async def until_copied(world: World, action: str) -> None:
+    async def look() -> object:
+        with closing(sqlite3.connect(history_file(world.replica.data_dir))) as history:
+            return history.execute("SELECT 1 FROM history WHERE kind = ?", (action,)).fetchone()
+
+    await until(look, f"{action} in the replica's copy of history")
 
 
 async def service_key(world: World) -> dict[str, str]:

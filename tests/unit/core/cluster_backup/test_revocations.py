@@ -16,11 +16,14 @@ from controlplane.features.sign_on.commands.programs import EndTrusts
 from controlplane.features.sign_on.commands.providers import DeleteProvider, SetGroupRole
 from controlplane.store import keys
 from shared.model import Record
+from shared.parts.audit import ChainEnd
 from shared.records.admission import Admission
+from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import ApiKey, Role, ServiceAccount, Trust, User
 from shared.records.sign_on import GroupRole, IdentityProvider
 from shared.runtime.codec import pack, unpack
+from tests.worlds.core.restoration import EPOCH, history_of, made
 from tests.worlds.core.tables import NOW, a_cluster, a_node, world_of
 from tests.worlds.core.world import USER
 
@@ -120,3 +123,40 @@ def test_roles_that_the_audit_log_has_abridged_are_named() -> None:
     backup = (replace(ADA, roles=ADA.roles | many),)
     result = restored(backup, audited(backup, role(None)))
     assert result.unclear == ("user ada (its audit record is abridged)",)
+
+
+def restore_record(backup_seq: int, number: int, undo: bool) -> AuditRecord:
+    marker = Applied(group="", seq=backup_seq, audit=ChainEnd(seq=backup_seq, number=1, link=b"1"))
+    items = [(keys.CLUSTER, pack(a_cluster())), (keys.COMMIT_MARKER, pack(marker))]
+    record = history_of(made(items, epoch=EPOCH + number, undo_revocations=undo), backup_seq)[0]
+    assert isinstance(record, AuditRecord)
+    return record
+
+
+@pytest.mark.parametrize(
+    ("restores", "revoked"),
+    [
+        ([(0, False)], ["api", "node"]),
+        ([(0, True)], []),
+        ([(0, True), (0, False)], []),
+        ([(1, True)], ["api"]),
+        ([(2, True)], ["api", "node"]),
+        ([(0, True), (1, False)], ["api"]),
+    ],
+)
+def test_a_restore_repeats_no_revocation_that_an_earlier_one_has_undone(
+    restores: list[tuple[int, bool]], revoked: list[str]
+) -> None:
+    node = RevokeNode(name=a_node("n1").name, reason="mistake", by=USER)
+    commands = (
+        DeleteApiKey(key_id=KEY.id, by=USER),
+        node,
+        DeleteAccount(account_id=CI.id, by=USER),
+    )
+    key, node, account = audited(BACKUP, *commands)
+    log = [replace(key, seq=1), replace(node, seq=2)]
+    log += (restore_record(seq, number, undo) for number, (seq, undo) in enumerate(restores))
+    log.append(replace(account, seq=log[-1].seq + 9))
+
+    kinds = sorted(name.split()[0] for name in restored(BACKUP, log).revoked)
+    assert kinds == [*revoked, "service"]
