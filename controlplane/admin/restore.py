@@ -167,7 +167,7 @@ class _Restore:
 
     async def _later_changes(self, after: int) -> LaterChanges:
         """Return what this replica has audited since the backup, if its files have survived."""
-        later, file = LaterChanges(), history_file(self._config.data_dir)
+        later, file = LaterChanges(self._own.cell), history_file(self._config.data_dir)
         if not file.exists():
             return later
         history = History(file, inline, AuditArchive(audit_directory(self._config.data_dir)))

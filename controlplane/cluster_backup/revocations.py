@@ -22,6 +22,7 @@ from shared.records.history_entries import AuditRecord
 from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, User
 from shared.records.sign_on import IdentityProvider
 from shared.runtime.codec import pack, unpack
+from shared.runtime.ids import cell_of_id
 
 Items = Sequence[tuple[str, bytes]]
 _Access = ApiKey | User | ServiceAccount | IdentityProvider
@@ -48,7 +49,8 @@ _DOUBTS = {
 class LaterChanges:
     """Collects what a replica's audit log has beyond a backup; ``until`` is its last time."""
 
-    def __init__(self) -> None:
+    def __init__(self, cell: str) -> None:
+        self._cell = cell
         self.until: datetime | None = None
         self.actions: Counter[str] = Counter()
         self._of_access: list[AuditRecord] = []
@@ -56,8 +58,10 @@ class LaterChanges:
         self._undone: dict[int, int] = {}
 
     def add(self, records: Iterable[AuditRecord]) -> None:
-        """Take records in their order."""
+        """Take records in their order. The host's files may have some of another cluster."""
         for record in records:
+            if cell_of_id(record.id) != self._cell:
+                continue
             self.until = record.at
             if record.refused or record.action.startswith(_NO_CHANGES):
                 continue

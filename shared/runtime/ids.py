@@ -40,6 +40,11 @@ def created_at_of(object_id: str) -> datetime:
     return datetime.fromtimestamp((int(object_id[-UNIQUE_LENGTH:], 32) >> RANDOM_BITS) / 1000, UTC)
 
 
+def cell_of_id(object_id: str) -> str:
+    """Return the cell id of the cluster that made an id."""
+    return object_id[-CELL_LENGTH - UNIQUE_LENGTH : -UNIQUE_LENGTH]
+
+
 def new_cell(rng: random.Random) -> str:
     return base32hex(rng.getrandbits(5 * CELL_LENGTH), CELL_LENGTH)
 

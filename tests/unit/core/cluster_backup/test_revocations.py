@@ -25,7 +25,7 @@ from shared.records.sign_on import GroupRole, IdentityProvider
 from shared.runtime.codec import pack, unpack
 from tests.worlds.core.restoration import EPOCH, history_of, made
 from tests.worlds.core.tables import NOW, a_cluster, a_node, world_of
-from tests.worlds.core.world import USER
+from tests.worlds.core.world import CELL, USER
 
 TIMES: dict[str, Any] = {"created_at": NOW, "updated_at": NOW}
 ADA = User(id="ada", name="ada", roles={"": Role.OPERATOR}, **TIMES)
@@ -64,7 +64,7 @@ def audited(backup: tuple[Record, ...], *commands: Any) -> list[AuditRecord]:
 
 
 def restored(backup: tuple[Record, ...], log: list[AuditRecord]) -> Revocations:
-    later = LaterChanges()
+    later = LaterChanges(CELL)
     later.add(log)
     return repeat_revocations([(keys.record_key(it), pack(it)) for it in backup], later)
 
@@ -160,3 +160,10 @@ def test_a_restore_repeats_no_revocation_that_an_earlier_one_has_undone(
 
     kinds = sorted(name.split()[0] for name in restored(BACKUP, log).revoked)
     assert kinds == [*revoked, "service"]
+
+
+def test_the_audit_log_of_another_cluster_is_ignored() -> None:
+    (revoked,) = audited((), RevokeNode(name=a_node("n1").name, reason="stolen", by=USER))
+    later = LaterChanges("other0")
+    later.add([revoked])
+    assert (later.until, later.actions, repeat_revocations([], later).items) == (None, {}, [])
