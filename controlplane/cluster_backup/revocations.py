@@ -40,6 +40,8 @@ _OF_NODES = (_REVOKED, "node.admitted", "node.waits_for_approval")
 _NO_CHANGES = ("session.", "login_link.", "backup.list_files", "backup.download_files")
 # An audit record has a long value only as the beginning of a text.
 _CUT = "its audit record is abridged"
+# The audit log has no serial numbers, so the old certificate cannot be told from the new one.
+_JOINED_AGAIN = "it was revoked and has joined again: its old certificate may be valid again"
 _DOUBTS = {
     "user.set_password": "the old password is valid again",
     "user.begin_second_factor": "the new second factor is lost",
@@ -130,12 +132,13 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             revoked.append(f"rights of {name}")
         unclear += (f"{name} ({doubt})" for doubt in sorted(doubts))
     for node, entries in nodes.items():
-        if entries[-1].action != _REVOKED:
-            continue
         at = entries[-1].at
         admission = Admission(id=node, address="", approved=False, created_at=at, revoked_at=at)
-        result[keys.record_key(admission)] = pack(admission)
-        revoked.append(f"node {node}")
+        if entries[-1].action == _REVOKED:
+            result[keys.record_key(admission)] = pack(admission)
+            revoked.append(f"node {node}")
+        elif any(entry.action == _REVOKED for entry in entries):
+            unclear.append(f"node {node} ({_JOINED_AGAIN})")
     return Revocations(list(result.items()), tuple(revoked), tuple(unclear))
 
 

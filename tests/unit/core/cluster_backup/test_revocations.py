@@ -115,7 +115,12 @@ def test_a_node_stays_revoked_unless_it_has_joined_again() -> None:
     (admission,) = records_of(restored((), [revoked])).values()
     assert isinstance(admission, Admission)
     assert (admission.id, admission.revoked_at) == (revoked.object, revoked.at)
-    assert restored((), [revoked, replace(revoked, action="node.admitted")]).items == []
+    joined = replace(revoked, action="node.admitted")
+    again = restored((), [revoked, joined])
+    assert again.items == []
+    (doubt,) = again.unclear
+    assert doubt.startswith(f"node {revoked.object} (it was revoked and has joined again")
+    assert restored((), [joined]).unclear == restored((), [revoked, joined, revoked]).unclear == ()
 
 
 def test_roles_that_the_audit_log_has_abridged_are_named() -> None:
