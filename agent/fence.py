@@ -242,7 +242,8 @@ class Fence:
     async def record_update(self, boot_id: str) -> None:
         """Persist that an update may run until this boot ends; empty once the node is returned."""
         async with self._writing:
-            await self._write(TermSeen(self.term, updating_boot=boot_id))
+            if boot_id != self.updating_boot:
+                await self._write(TermSeen(self.term, updating_boot=boot_id))
 
     async def accept_revision(self, term: Term, vm_id: str, revision: int) -> None:
         """Persist a VM's revision before it is acted on. Raises StaleTerm, StaleRevision."""

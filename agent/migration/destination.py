@@ -85,6 +85,7 @@ class MigrationDestination:
         started = self._has_started(desired, order)
         if not started:
             await self._check_volumes(desired, order)
+        await self._fence.record_update("")  # Only a returned node gets a guest.
         # The guest arrives running, so from here on nothing may start this generation here.
         await self._fence.expect_arrival(desired.vm_id, order.generation)
         await self._undefine_earlier(desired, order)

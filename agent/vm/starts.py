@@ -73,6 +73,7 @@ class Starts:
             definition = definition_of(desired, desired.generation)
             elsewhere = self._disks.changes.drift.elsewhere(desired.vm_id)
             await self._hypervisor.define(replace(definition, elsewhere=elsewhere))
+            await self._fence.record_update("")  # Only a returned node gets a guest.
             await self._fence.use_generation(desired.vm_id, desired.generation)
             self._fence.check(desired.term, desired.vm_id, desired.revision)
             if loads:

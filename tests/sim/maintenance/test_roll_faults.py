@@ -16,6 +16,10 @@ from controlplane.commands.node.maintenance import UNVERIFIED
 from controlplane.features.maintenance.commands.runs import is_in_doubt
 from controlplane.features.maintenance.steps import STEP_DOWNS_MAX
 from controlplane.services.node.nodes import remove_node
+from controlplane.services.schemas.requests import MigrateOrder
+from controlplane.services.vm.migrations import migrate_vm
+from controlplane.services.vm.vms import act_on_vm
+from shared.derived.states import VmAction
 from shared.errors import HypervisorUnavailable, StateConflict
 from shared.model import Power
 from shared.parts.cluster.maintenance import UpdateStage
@@ -428,6 +432,33 @@ def test_restore_of_an_older_backup_starts_nothing_before_the_reboot(
         await asyncio.sleep(4 * LEASE_S)
         assert (bench.runner("local"), bench.node().maintenance) == (ONE, None)
         assert (bench.node().cordon_reason, bench.node().hands_off) == (UNVERIFIED, False)
+
+    play(story)
+
+
+@pytest.mark.parametrize("guest", ["local", "shared"])
+def test_restore_leaves_a_node_open_that_had_a_guest_since_its_failed_update(guest: str) -> None:
+    async def story(bench: RollBench) -> None:
+        async def stop(name: str) -> None:
+            await bench.ended(await act_on_vm(bench.cluster.context(), ADMIN, name, VmAction.STOP))
+
+        if guest == "shared":
+            await stop("local")
+        bench.updates.script = lambda _: Script.FAILS
+        await bench.roll(ONE)
+        await bench.reaches(UpdateStage.FAILED)
+        await bench.cordon(ONE, cordoned=False)
+        if guest == "shared":
+            await migrate_vm(bench.cluster.context(), ADMIN, guest, MigrateOrder(destination=ONE))
+        await bench.settled()
+        assert bench.runner(guest) == ONE
+        await stop(guest)
+        backup = await bench.disaster.back_up()
+        await bench.disaster.lose_etcd()
+        await bench.disaster.restore(backup)
+        bench.disaster.start_replicas()
+        await bench.disaster.until_recovered()
+        assert (bench.node().maintenance, bench.closed_nodes()) == (None, [])
 
     play(story)
 
