@@ -401,6 +401,22 @@ def test_replica_keeps_its_access_when_the_node_of_its_name_is_revoked() -> None
     run(story)
 
 
+def test_outage_of_a_replica_with_a_revoked_name_restarts_no_database() -> None:
+    async def story(bench: OverlayBench) -> None:
+        await bench.begin()
+        other = next(it for it in bench.cluster.replicas.values() if it is not bench.leader)
+        plane, starts = bench.cluster.control_plane(bench.leader.name), bench.leader.ovn.starts
+        await plane.leader.apply(Revoke(other.name), 5)
+        other.crash()
+        await bench.until(lambda: other.name not in [it.name for it in plane.replicas()], 60)
+        await asyncio.sleep(LOCK_OUT_S + 5)
+        other.start()
+        await asyncio.sleep(5)
+        assert bench.leader.ovn.starts == starts
+
+    run(story, replicas=2)
+
+
 def test_guests_of_a_revoked_node_are_cut_off_before_it_is_locked_out() -> None:
     async def story(bench: OverlayBench) -> None:
         await bench.begin()

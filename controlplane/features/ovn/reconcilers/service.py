@@ -75,6 +75,7 @@ class ServeOvn:
         self._reserve = reserve
         self._led_before = led_before
         self._replicas = replicas
+        self._replica_names: set[str] = set()
         self._woken = asyncio.Event()
         self._next_writer: WiringWriter | None = None
         self._observers: list[Callable[[], None]] = []
@@ -149,8 +150,12 @@ class ServeOvn:
         return OvnState.TOO_NEW if nodes_cut_off_by(self._state, self.release) else None
 
     def _revoked(self) -> frozenset[str]:
-        """A replica's certificate has the same common name as that of the node on its machine."""
-        return revoked_names(self._state).difference(replica.name for replica in self._replicas())
+        """A replica's certificate has the same common name as that of the node on its machine.
+
+        A replica that is down stays exempt, or each outage would restart the databases twice.
+        """
+        self._replica_names.update(replica.name for replica in self._replicas())
+        return revoked_names(self._state) - self._replica_names
 
     async def _serve(self) -> None:
         """Serve until there is an obstacle or no network, or other nodes are revoked.
