@@ -135,7 +135,9 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
         at = entries[-1].at
         admission = Admission(id=node, address="", approved=False, created_at=at, revoked_at=at)
         if entries[-1].action == _REVOKED:
-            result[keys.record_key(admission)] = pack(admission)
+            key = keys.record_key(admission)
+            enrolment = unpack(result[key], Admission).enrolment if key in result else 0
+            result[key] = pack(replace(admission, enrolment=enrolment))
             revoked.append(f"node {node}")
         elif any(entry.action == _REVOKED for entry in entries):
             unclear.append(f"node {node} ({_JOINED_AGAIN})")

@@ -70,7 +70,7 @@ class CertificateIssuer(Protocol):
 
     def plan(self, request: Renewal) -> NodePlan: ...
 
-    def issue(self, name: str, plan: NodePlan) -> Issued: ...
+    def issue(self, name: str, plan: NodePlan, enrolment: int) -> Issued: ...
 
     def plan_vault(self, request: str) -> CertificatePlan: ...
 
@@ -140,7 +140,7 @@ class Issuer:
             expires_at=plan.expires_at,
         )
 
-    def issue(self, name: str, plan: NodePlan) -> Issued:
+    def issue(self, name: str, plan: NodePlan, enrolment: int) -> Issued:
         """Return a node's certificates.
 
         The only name in them is the node's own, which peers check. An address is a machine's own
@@ -156,6 +156,7 @@ class Issuer:
             now,
             lifetime=lifetime,
             serial=plan.serial,
+            enrolment=enrolment,
         )
         qemu_certificate = pki.issue(
             self._qemu,

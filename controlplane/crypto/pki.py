@@ -92,14 +92,23 @@ def make_authority(title: str, key: ec.EllipticCurvePrivateKey, now: datetime) -
     return Authority(certificate, key)
 
 
-def without_names(authorities: bytes, names: Iterable[str]) -> bytes:
-    """Return a trust store that accepts what the CAs in a PEM accept, except some common names.
+def without_names(authorities: bytes, names: Iterable[str | tuple[str, int]]) -> bytes:
+    """Return a trust store that accepts what the CAs in a PEM accept, except some names.
+
+    A name with a number stands for the certificates of that enrolment only.
 
     It is for servers that read no revocation list. A new root, whose key is thrown away, certifies
     each CA again with name constraints (RFC 5280, 4.2.1.10). Raises ValueError.
     """
     originals, key = x509.load_pem_x509_certificates(authorities), new_key()
-    excluded: list[x509.GeneralName] = [x509.DirectoryName(_named(name)) for name in sorted(names)]
+    subjects: list[x509.Name] = []
+    for name in sorted(names, key=str):
+        # A constraint matches each subject that begins with it.
+        if isinstance(name, str):
+            subjects += _named(name), x509.Name([_unit(name)])
+        else:
+            subjects.append(_named(*name))
+    excluded: list[x509.GeneralName] = list(map(x509.DirectoryName, subjects))
     issuer = _named("NovaCron revocations")
     root = (
         x509.CertificateBuilder()
@@ -150,12 +159,14 @@ def issue(
     *,
     lifetime: timedelta = LEAF_LIFETIME,
     serial: int | None = None,
+    enrolment: int = 0,
 ) -> bytes:
     """Return the PEM certificate of ``identity`` for the holder of ``key``.
 
     ``serial`` is random if it is not given. ``addresses`` are host names or IP addresses at which
     peers reach it, besides its name and, except for QEMU, the loopback. Every role is server and
     client: replicas dial replicas, agents dial agents, and QEMUs send guests to QEMUs.
+    ``enrolment`` is that of a node's ``Admission``.
     """
     is_qemu = identity.role is ProcessRole.QEMU
     issuer_key_id = authority.certificate.extensions.get_extension_for_class(
@@ -163,7 +174,7 @@ def issue(
     ).value
     certificate = (
         x509.CertificateBuilder()
-        .subject_name(_named(_common_name(identity)))
+        .subject_name(_named(_common_name(identity), enrolment))
         .issuer_name(authority.certificate.subject)
         .public_key(key)
         .serial_number(serial or new_serial())
@@ -264,8 +275,15 @@ def _alternative_names(identity: Identity, addresses: Iterable[str]) -> list[x50
     return list(names.values())
 
 
-def _named(common_name: str) -> x509.Name:
-    return x509.Name([x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+def _named(common_name: str, enrolment: int = 0) -> x509.Name:
+    """The common name comes last, or a constraint on the first enrolment would match them all."""
+    number = x509.NameAttribute(NameOID.SERIAL_NUMBER, str(enrolment))
+    before = (_unit(common_name), number) if enrolment else ()
+    return x509.Name([*before, x509.NameAttribute(NameOID.COMMON_NAME, common_name)])
+
+
+def _unit(name: str) -> x509.NameAttribute[str]:
+    return x509.NameAttribute(NameOID.ORGANIZATIONAL_UNIT_NAME, name)
 
 
 def _host_name(address: str) -> x509.GeneralName:

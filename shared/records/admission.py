@@ -47,7 +47,8 @@ class Admission(Record, frozen=True, kw_only=True):
     ``serials`` are those of its newest certificate and of the one with which it asked for that, in
     hex: if the answer was lost, the node still has a valid one. A node that is not ``approved`` has
     none yet; one that is ``revoked`` needs a new join token to come back. ``key_sha256`` is of the
-    key that it joined with. ``revoked_until``: when its last revoked certificate expires.
+    key that it joined with. ``enrolment`` counts how often it has joined after a revocation. Its
+    certificates have that number, by which OVN tells them from the revoked ones.
     """
 
     address: str
@@ -59,7 +60,7 @@ class Admission(Record, frozen=True, kw_only=True):
     created_at: datetime
     revoked_at: datetime | None = None
     reason: str = ""
-    revoked_until: datetime | None = None
+    enrolment: int = 0
 
 
 class Renewal(Struct, frozen=True, kw_only=True):

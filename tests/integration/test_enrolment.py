@@ -13,6 +13,7 @@ from pathlib import Path
 
 import msgspec
 import pytest
+from cryptography import x509
 
 from agent.enrolment.certificate_request import make_request
 from agent.enrolment.tls_diagnosis import REFUSED, diagnose_connection
@@ -278,6 +279,13 @@ async def test_sessions_samples_and_renewals_of_a_revoked_node_are_refused(
     assert status == 0, said
     assert isinstance(await greeted(shared_world, "lost", again.material), Welcome)
     assert isinstance(await greeted(shared_world, "lost", node.material), Rejected)
+
+    def subject(machine: JoiningNode) -> str:
+        return x509.load_pem_x509_certificate(machine.material.certificate).subject.rfc4514_string()
+
+    assert (subject(node), subject(again)) == ("CN=lost", "CN=lost,2.5.4.5=1,OU=lost")
+    await renewed(shared_world, again, dialler)
+    assert subject(again) == "CN=lost,2.5.4.5=1,OU=lost"
 
 
 async def test_a_session_ends_when_its_node_is_revoked(

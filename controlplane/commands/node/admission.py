@@ -154,7 +154,7 @@ class Enrol(Struct, frozen=True, kw_only=True, tag="enrol"):
             key_sha256=self.key_sha256,
             token=token.id,
             created_at=transaction.now,
-            revoked_until=None if known is None else known.revoked_until,
+            enrolment=_next_enrolment(transaction, known),
         )
         transaction.put(admission)
         by = Author(f"join:{token.id}")
@@ -264,8 +264,6 @@ def revoke_certificates(transaction: Transaction, name: str, reason: str) -> Non
         # It came with a certificate of ``novacron init``, which has no record.
         address = "" if node is None else node.address
         known = Admission(id=name, address=address, approved=False, created_at=transaction.now)
-    if known.expires_at is not None and has_level(transaction, REVIEW_LEVEL):
-        known = replace(known, revoked_until=known.expires_at)
     transaction.put(
         replace(
             known,
@@ -328,6 +326,13 @@ def refusal_of(admission: Admission | None, serial: str) -> str | None:
         "machine has joined under its name; this one can join again with a new join token "
         "(novacron node join-token)"
     )
+
+
+def _next_enrolment(transaction: Transaction, known: Admission | None) -> int:
+    """Replicas of 0.7 would renew a certificate without its number."""
+    if known is None or not has_level(transaction, REVIEW_LEVEL):
+        return 0
+    return known.enrolment + (known.revoked_at is not None)
 
 
 def _over(token: JoinToken) -> str:

@@ -7,7 +7,7 @@ from datetime import datetime, timedelta
 from functools import partial
 
 from controlplane.features.ovn.projection import has_older_ovn, nodes_cut_off_by
-from controlplane.services.issue import NAME, Issue, minute, some
+from controlplane.services.issue import NAME, Issue, some
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state.cluster_state import ClusterState
 from shared.model import Node, NodeState
@@ -36,7 +36,6 @@ def check_ovn(state: ClusterState, replicas: Iterable[Replica], now: datetime) -
         yield from _of_uplinks_and_conntrack(stored.record)
     if service is None:
         return
-    yield from _enrolled_again(state, now)
     is_settled = now - service.since >= SETTLED_AFTER
     if service.state is OvnState.SERVING:
         detail = f"{service.replica} serves their databases (OVN {service.release})"
@@ -155,22 +154,3 @@ def _of_uplinks_and_conntrack(node: Node) -> Iterator[Issue]:
             detail="has a nearly full connection tracking table: new connections may be dropped",
             remedy=f"raise agent_ovn_conntrack_max for {NAME}, and run the site playbook",
         )
-
-
-def _enrolled_again(state: ClusterState, now: datetime) -> Iterator[Issue]:
-    """OVN can be made to refuse a name, but not one of its certificates."""
-    for name, stored in state.admissions.items():
-        until, node = stored.record.revoked_until, state.named(Node, name)
-        if stored.record.revoked_at is None and until is not None and now < until:
-            yield Issue(
-                code=FindingCode.OVN_ACCEPTS_REVOKED,
-                kind="node",
-                id="" if node is None else node.id,
-                name=name,
-                detail="OVN accepts a revoked certificate since the name was enrolled again",
-                own=f"; it expires at {minute(until)}",
-                remedy=(
-                    f"if the old key was stolen, drain and remove {NAME}, and add the machine "
-                    "under another name; otherwise wait"
-                ),
-            )

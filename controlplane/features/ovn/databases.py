@@ -25,7 +25,7 @@ from controlplane.features.ovn.central import (
 )
 from controlplane.features.ovn.ovsdb import Connection, Row
 from controlplane.features.ovn.parent import REPLICA_HUNG
-from controlplane.features.ovn.port import NOT_INSTALLED, Central
+from controlplane.features.ovn.port import NOT_INSTALLED, Central, Revoked
 from controlplane.features.ovn.processes import Processes
 from controlplane.features.ovn.programs import NORTH_SCHEMA, SOUTH_SCHEMA, Programs
 from controlplane.features.ovn.settings import OvnSettings
@@ -98,7 +98,7 @@ class OvnDatabases:
         wiring: Wiring,
         tunnels: Mapping[str, str],
         changed: Callable[[], None],
-        revoked: frozenset[str] = frozenset(),
+        revoked: Revoked = frozenset(),
     ) -> AsyncIterator[Central]:
         # The caller may change its own while the service begins.
         wiring, tunnels = wiring.copy(), dict(tunnels)
@@ -130,7 +130,7 @@ class OvnDatabases:
                     await self._copy_while_reachable(leader)
                     await asyncio.sleep(COMPARE_S)
 
-    def _trusted(self, revoked: frozenset[str]) -> bytes:
+    def _trusted(self, revoked: Revoked) -> bytes:
         authorities = Path(self._tls.ca).read_bytes() + b"\n" + self._agents_ca
         try:
             return pki.without_names(authorities, revoked) if revoked else authorities

@@ -20,6 +20,8 @@ NOT_INSTALLED = "OVN is not installed on this replica"
 
 # The UUID of a backend's port, the protocol, and the port number that a health check tries.
 CheckedPort = tuple[str, str, int]
+# Names of nodes. With a number, only the certificates of that enrolment are meant.
+Revoked = frozenset[str | tuple[str, int]]
 
 
 class Binding(Struct, frozen=True, kw_only=True, gc=False):
@@ -99,7 +101,7 @@ class Databases(Protocol):
         wiring: Wiring,
         tunnels: Mapping[str, str],
         changed: Callable[[], None],
-        revoked: frozenset[str] = frozenset(),
+        revoked: Revoked = frozenset(),
     ) -> AbstractAsyncContextManager[Central]:
         """Serve the nodes while the context lasts, and while the replica's event loop runs.
 
@@ -133,7 +135,7 @@ class NoOvn:
         wiring: Wiring,
         tunnels: Mapping[str, str],
         changed: Callable[[], None],
-        revoked: frozenset[str] = frozenset(),
+        revoked: Revoked = frozenset(),
     ) -> AbstractAsyncContextManager[Central]:
         raise Unavailable(NOT_INSTALLED)
 

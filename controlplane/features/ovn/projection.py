@@ -20,6 +20,7 @@ from collections.abc import Container, Iterable, Iterator
 
 from controlplane.commands.resources.ovn_networks import ovn_vm_count
 from controlplane.features.ovn.policy import policy_of
+from controlplane.features.ovn.port import Revoked
 from controlplane.features.ovn.unrecorded_nics import unrecorded_nics
 from controlplane.features.ovn.wiring import PolicyItem, Switch, SwitchPort, Wiring
 from controlplane.state.cluster_state import ClusterState
@@ -140,10 +141,11 @@ def is_admitted(state: ClusterState, node: Node) -> bool:
     return not node.lost and (admission is None or admission.record.revoked_at is None)
 
 
-def revoked_names(state: ClusterState) -> frozenset[str]:
-    """Return the names of the nodes that are revoked or removed, and have not joined again."""
-    admissions = state.admissions.items()
-    return frozenset(name for name, known in admissions if known.record.revoked_at is not None)
+def revoked_names(state: ClusterState, exempt: Container[str] = ()) -> Revoked:
+    """Return the revoked or removed nodes, and the earlier enrolments of those that came back."""
+    known = [stored.record for name, stored in state.admissions.items() if name not in exempt]
+    earlier = ((node.id, number) for node in known for number in range(node.enrolment))
+    return frozenset(earlier) | {node.id for node in known if node.revoked_at is not None}
 
 
 def may_have_tunnels(state: ClusterState, name: str) -> bool:

@@ -14,7 +14,7 @@ from contextlib import asynccontextmanager
 
 from msgspec import Struct
 
-from controlplane.features.ovn.port import NOT_INSTALLED, Binding, Central, CheckedPort
+from controlplane.features.ovn.port import NOT_INSTALLED, Binding, Central, CheckedPort, Revoked
 from controlplane.features.ovn.simulated_nodes import Chassis, Linked, South, Taps
 from controlplane.features.ovn.wiring import Rewiring, Wiring, difference
 from shared.errors import Unavailable
@@ -128,7 +128,7 @@ class SimulatedDatabases:
         self.fault = ""
         self.hangs = False
         self.starts = 0
-        self.revoked = frozenset[str]()
+        self.revoked: Revoked = frozenset()
         self.south = South()
         self._ovn = ovn
         self._runs = runs
@@ -165,7 +165,7 @@ class SimulatedDatabases:
         wiring: Wiring,
         tunnels: Mapping[str, str],
         changed: Callable[[], None],
-        revoked: frozenset[str] = frozenset(),
+        revoked: Revoked = frozenset(),
     ) -> AsyncIterator[Central]:
         first = difference(Wiring(), wiring)
         async with self._processes() as ended:

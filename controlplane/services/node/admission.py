@@ -18,7 +18,7 @@ from controlplane.commands.node.admission import (
     refusal_of,
 )
 from controlplane.crypto import tokens
-from controlplane.crypto.issuer import CertificateIssuer
+from controlplane.crypto.issuer import CertificateIssuer, NodePlan
 from controlplane.services.context import Context, Permission, Principal, write_permission
 from controlplane.services.pages import cut, records, walk
 from controlplane.services.schemas.node_views import (
@@ -136,7 +136,7 @@ async def enrol(context: Context, enrolment: Enrolment) -> EnrolmentView:
     )
     if outcome != APPROVED:
         return EnrolmentView(approved=False, certificates=None)
-    return EnrolmentView(approved=True, certificates=issuer.issue(enrolment.name, plan))
+    return EnrolmentView(approved=True, certificates=_issue(context, enrolment.name, plan))
 
 
 async def renew(context: Context, name: str, serial: str, renewal: Renewal) -> Issued:
@@ -161,7 +161,14 @@ async def renew(context: Context, name: str, serial: str, renewal: Renewal) -> I
             expires_at=plan.expires_at,
         )
     )
-    return issuer.issue(name, plan)
+    return _issue(context, name, plan)
+
+
+def _issue(context: Context, name: str, plan: NodePlan) -> Issued:
+    """A certificate that was revoked since its commit must not get the next enrolment's number."""
+    known = context.state.admissions[name].record
+    enrolment = known.enrolment if plan.serial_text in known.serials else 0
+    return issuer_of(context).issue(name, plan, enrolment)
 
 
 @needs(Permission.NODES_READ)

@@ -105,7 +105,6 @@ class FindingCode(enum.StrEnum):
     OVN_NOT_SERVING = "ovn_not_serving"
     OVN_TOO_NEW = "ovn_too_new"
     OVN_NO_COPY = "ovn_no_copy"
-    OVN_ACCEPTS_REVOKED = "ovn_accepts_revoked"
     NODE_OVN_FAULT = "node_ovn_fault"
     NODE_OVN_BEHIND = "node_ovn_behind"
     NETWORK_PASSES_TAGS = "network_passes_tags"

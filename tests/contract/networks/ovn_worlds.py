@@ -169,11 +169,12 @@ class RealWorld:
         finally:
             await connection.close()
 
-    def certify(self, role: ProcessRole, name: str) -> TlsFiles:
+    def certify(self, role: ProcessRole, name: str, enrolment: int = 0) -> TlsFiles:
         authority, key = self._ca if role is ProcessRole.REPLICA else self._agents_ca, pki.new_key()
         identity = Identity("cell00", role, name)
-        certificate = pki.issue(authority, identity, (), key.public_key(), SystemClock().now())
-        both = self.folder / f"{name}.pem"
+        now = SystemClock().now()
+        certificate = pki.issue(authority, identity, (), key.public_key(), now, enrolment=enrolment)
+        both = self.folder / f"{name}-{enrolment}.pem"
         both.write_bytes(pki.key_pem(key) + certificate)
         return TlsFiles(str(self.folder / "ca.crt"), str(both), str(both))
 

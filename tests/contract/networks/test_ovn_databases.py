@@ -96,18 +96,19 @@ async def test_node_writes_its_own_rows_only_and_nobody_writes_through_the_copyi
                 await at_port(ovn, port, stranger, ovsdb.select("Chassis", "name"))
 
 
-async def test_revoked_node_can_neither_read_nor_write_until_it_has_joined_again(
+async def test_revoked_certificate_can_neither_read_nor_write_also_after_a_new_enrolment(
     ovn: RealWorld,
 ) -> None:
     ports, read = ovn.settings["r1"], ovsdb.select("Chassis", "name")
     n1, n2, n20 = (ovn.certify(ProcessRole.AGENT, name) for name in ("n1", "n2", "n20"))
+    second, third = (ovn.certify(ProcessRole.AGENT, "n2", enrolment) for enrolment in (1, 2))
     # Nodes of ``novacron init`` have a certificate of the replicas' CA.
     first = ovn.certify(ProcessRole.REPLICA, "first")
     # More names than fit into a TLS handshake.
     revoked = frozenset({"n2", "first", *(f"removed-{number}" for number in range(6000))})
     async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None, revoked):
         for port in (ports.nodes_port, ports.copy_port):
-            for tls in (n2, first):
+            for tls in (n2, third, first):
                 with pytest.raises((Unavailable, OSError)):
                     await at_port(ovn, port, tls, read)
             for tls in (n1, n20):
@@ -117,8 +118,17 @@ async def test_revoked_node_can_neither_read_nor_write_until_it_has_joined_again
         async with copying(ovn, "r2", ovn.source("r1")):
             await until(lambda: ovn.replicas["r2"].is_copy_current)
 
-    async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None):
-        assert (await at_port(ovn, ports.nodes_port, n2, read))["rows"]
+    earlier = frozenset({("n2", 0), ("n2", 1)})
+    async with ovn.replicas["r1"].serve(wiring(), TWO_NODES, lambda: None, earlier):
+        for tls in (n2, second):
+            with pytest.raises((Unavailable, OSError)):
+                await at_port(ovn, ports.nodes_port, tls, read)
+        for tls in (n1, third, ovn.certify(ProcessRole.AGENT, "n20", 1)):
+            assert (await at_port(ovn, ports.nodes_port, tls, read))["rows"]
+        with pytest.raises(Unavailable, match="permission error"):
+            await at_port(ovn, ports.nodes_port, third, own)
+        own = set_in("Chassis", "n2", {"external_ids": ["map", [["a", "b"]]]})
+        assert await at_port(ovn, ports.nodes_port, third, own) == {"count": 1}
 
 
 @long

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import asyncio
+from datetime import UTC, datetime
 
 import pytest
 from msgspec import Struct
 
 from agent.hypervisor.ovn_faults import OvnFault
 from controlplane.commands.cluster.recovery import DeclareGone
-from controlplane.commands.node.admission import revoke_certificates
+from controlplane.commands.node.admission import Enrol, MakeJoinToken, revoke_certificates
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.features.ovn.reconcilers.service import LOCK_OUT_S
@@ -397,6 +398,17 @@ def test_replica_keeps_its_access_when_the_node_of_its_name_is_revoked() -> None
         for name in (bench.leader.name, "gone"):
             await leader.apply(Revoke(name), 5)
         await bench.until(lambda: bench.leader.ovn.revoked == {"gone"}, LOCK_OUT_S + 5)
+
+        for index, name in enumerate((bench.leader.name, "gone")):
+            token = {"sha256": "", "nodes": (), "needs_approval": False, "lifetime_s": 60}
+            await leader.apply(MakeJoinToken(id=name, by=Author("test"), **token), 5)
+            keys = {
+                "key_sha256": name,
+                "serial": name,
+                "expires_at": datetime(2100, 1, 1, tzinfo=UTC),
+            }
+            await leader.apply(Enrol(token_id=name, name=name, address=f"::{index}", **keys), 5)
+        await bench.until(lambda: bench.leader.ovn.revoked == {("gone", 0)}, 5)
 
     run(story)
 

@@ -103,7 +103,7 @@ LIBRARY: tuple[Struct, ...] = (
         created_at=AT,
         revoked_at=AT + timedelta(days=1),
         reason="stolen",
-        revoked_until=AT + timedelta(days=7),
+        enrolment=1,
     ),
     identity.Tenant(
         id="tenant-1",

@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable
 from contextlib import AbstractAsyncContextManager
 
 from controlplane.commands.restored import is_recovering
-from controlplane.features.ovn.port import Central, Databases
+from controlplane.features.ovn.port import Central, Databases, Revoked
 from controlplane.features.ovn.projection import (
     nodes_cut_off_by,
     revoked_names,
@@ -149,13 +149,13 @@ class ServeOvn:
             return OvnState.RECOVERING
         return OvnState.TOO_NEW if nodes_cut_off_by(self._state, self.release) else None
 
-    def _revoked(self) -> frozenset[str]:
+    def _revoked(self) -> Revoked:
         """A replica's certificate has the same common name as that of the node on its machine.
 
         A replica that is down stays exempt, or each outage would restart the databases twice.
         """
         self._replica_names.update(replica.name for replica in self._replicas())
-        return revoked_names(self._state) - self._replica_names
+        return revoked_names(self._state, self._replica_names)
 
     async def _serve(self) -> None:
         """Serve until there is an obstacle or no network, or other nodes are revoked.
@@ -174,9 +174,7 @@ class ServeOvn:
             finally:
                 self._next_writer = None
 
-    async def _write(
-        self, writer: WiringWriter, central: Central, locked_out: frozenset[str]
-    ) -> None:
+    async def _write(self, writer: WiringWriter, central: Central, locked_out: Revoked) -> None:
         loop = asyncio.get_running_loop()
         agreed_s = loop.time()
         try:

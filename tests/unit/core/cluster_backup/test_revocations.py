@@ -115,6 +115,10 @@ def test_a_node_stays_revoked_unless_it_has_joined_again() -> None:
     (admission,) = records_of(restored((), [revoked])).values()
     assert isinstance(admission, Admission)
     assert (admission.id, admission.revoked_at) == (revoked.object, revoked.at)
+    numbered = replace(admission, revoked_at=None, enrolment=2)
+    assert records_of(restored((numbered,), [revoked])) == {
+        admission.id: replace(admission, enrolment=2)
+    }
     joined = replace(revoked, action="node.admitted")
     again = restored((), [revoked, joined])
     assert again.items == []

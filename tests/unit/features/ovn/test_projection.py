@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.admission import Enrol, MakeJoinToken, RevokeNode
 from controlplane.commands.resources.ovn_networks import CreateOvnNetwork
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.commands.vm.nics import AddNic
 from controlplane.features.ovn.checks import check_ovn
 from controlplane.features.ovn.commands import (
@@ -17,7 +18,12 @@ from controlplane.features.ovn.commands import (
     NoteOvnNode,
     NoteOvnService,
 )
-from controlplane.features.ovn.projection import may_have_tunnels, nodes_cut_off_by, wiring_of
+from controlplane.features.ovn.projection import (
+    may_have_tunnels,
+    nodes_cut_off_by,
+    revoked_names,
+    wiring_of,
+)
 from controlplane.features.ovn.wiring import difference, rewire
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.place import explain
@@ -322,8 +328,27 @@ def test_faulty_uplink_and_full_conntrack_table_are_findings(world):
     assert (uplink.code, conntrack.code) == ("node_uplink_fault", "node_conntrack_high")
 
 
-def test_name_that_is_enrolled_again_is_a_finding_until_the_revoked_certificate_expires(world):
-    def enrol(token):
+@pytest.mark.parametrize(
+    ("steps", "is_finalized", "locked_out"),
+    [
+        ("enrol enrol", True, set()),
+        ("enrol revoke", True, {"n7"}),
+        ("enrol revoke enrol", True, {("n7", 0)}),
+        ("enrol revoke enrol enrol", True, {("n7", 0)}),
+        ("enrol revoke enrol revoke", True, {("n7", 0), "n7"}),
+        ("enrol revoke enrol revoke enrol", True, {("n7", 0), ("n7", 1)}),
+        ("enrol revoke enrol", False, set()),
+    ],
+)
+def test_revoked_enrolments_of_a_name_stay_locked_out(world, steps, is_finalized, locked_out):
+    if not is_finalized:
+        older = replace(world.state.cluster(), schema_level=TOPOLOGY_LEVEL)
+        world.state.put(older, world.state.revision)
+    for number, step in enumerate(steps.split()):
+        if step == "revoke":
+            world.apply(RevokeNode(name="n7", reason="stolen", by=USER))
+            continue
+        token = f"token-{number}"
         world.apply(
             MakeJoinToken(
                 id=token, sha256="", nodes=(), needs_approval=False, lifetime_s=60, by=USER
@@ -332,18 +357,8 @@ def test_name_that_is_enrolled_again_is_a_finding_until_the_revoked_certificate_
         until, keys = world.clock.now() + timedelta(days=7), {"key_sha256": token, "serial": token}
         world.apply(Enrol(token_id=token, name="n7", address="10.0.0.7", expires_at=until, **keys))
 
-    def names():
-        return [each.name for each in world.issues() if each.code == "ovn_accepts_revoked"]
-
-    enrol("first")
-    world.apply(RevokeNode(name="n7", reason="stolen", by=USER))
-    world.serve(OvnState.SERVING)
-    assert names() == []
-    world.age(days=6)
-    enrol("second")
-    assert names() == ["n7"]
-    world.age(days=1)
-    assert names() == []
+    assert revoked_names(world.state) == locked_out
+    assert revoked_names(world.state, exempt={"n7"}) == set()
 
 
 def test_nodes_and_followers_that_do_not_follow_are_findings(world):
