@@ -36,7 +36,7 @@ class OptionalParts:
     def sync_firewalls(self, desired: Desired) -> None:
         firewalls = self._hypervisor.firewalls
         is_known = self._firewalls is not None and desired.vm_id in self._firewalls
-        is_needed = desired.firewalls or any(port.reserved_ips for port in desired.ports)
+        is_needed = desired.firewalls or any(p.reserved_ips or p.drops_tags for p in desired.ports)
         if not (is_needed or is_known or firewalls.has_filters(desired.vm_id)):
             return
         if self._firewalls is None:

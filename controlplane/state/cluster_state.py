@@ -206,6 +206,10 @@ class ClusterState:
         """Return the VMs that have a NIC in the network with a ``key``, in no order."""
         return self._vm_index.by_network.get(network, ())
 
+    def used_network_keys(self) -> Collection[str]:
+        """Return the keys of the networks that have NICs, also of those without a record."""
+        return self._vm_index.by_network.keys()
+
     def ovn_network_ids(self) -> Collection[str]:
         """Return the overlay networks of all tenants, in no order."""
         return self._ovn_networks

@@ -200,7 +200,8 @@ class NetworksResource(Resource):
         ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
         new NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the
         closed subnets of an outside network. ``drop_tags``: new NICs of a network that
-        ``passes_all_tags`` can no longer send VLAN tags; this cannot be undone.
+        ``passes_all_tags`` can no longer send VLAN tags, nor can existing ones of tenants other
+        than ``default``, of up to 50 VMs for each request; this cannot be undone.
 
         ``PATCH /api/v1/networks/{network}``
         """
@@ -226,7 +227,8 @@ class NetworksResource(Resource):
         ``router``: the router of an overlay network; null detaches it. ``dns``: the servers for
         new NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the
         closed subnets of an outside network. ``drop_tags``: new NICs of a network that
-        ``passes_all_tags`` can no longer send VLAN tags; this cannot be undone.
+        ``passes_all_tags`` can no longer send VLAN tags, nor can existing ones of tenants other
+        than ``default``, of up to 50 VMs for each request; this cannot be undone.
 
         ``PATCH /api/v1/networks/{network}``
         """

@@ -110,6 +110,11 @@ class Port(Struct, frozen=True, kw_only=True, gc=False):
         return self.virtual_ips + self.leaving_ips
 
     @property
+    def passes_all_tags(self) -> bool:
+        """Whether its guest can send into the other VLANs of its node's bridge."""
+        return not (self.guarded or self.drops_tags or self.trunk or self.nat or self.ovn)
+
+    @property
     def network_key(self) -> str:
         """The ``key`` of its network."""
         return self.network if self.ovn is None else self.ovn.network

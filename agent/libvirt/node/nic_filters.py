@@ -30,6 +30,7 @@ from agent.libvirt.xml.nwfilter import (
     BY_IPV6,
     NIC_PREFIX,
     SHARED_VIRTUAL_IPS,
+    add_tag_filters,
     add_virtual_ips,
     filter_of,
     interface_of,
@@ -110,7 +111,7 @@ class NicFilters:
     ) -> None:
         if domain.isPersistent():
             root = etree.fromstring(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
-            for interface in update_filters(root, definition):
+            for interface in update_filters(root, definition) + add_tag_filters(root, definition):
                 _update(domain, interface, libvirt.VIR_DOMAIN_AFFECT_CONFIG)
         if not domain.isActive():
             return
@@ -126,6 +127,8 @@ class NicFilters:
                     _update(domain, interface, libvirt.VIR_DOMAIN_AFFECT_LIVE)
                 finally:
                     self.store(connection, definition)
+        for interface in add_tag_filters(root, definition):
+            _update(domain, interface, libvirt.VIR_DOMAIN_AFFECT_LIVE)
 
     def _undefine(self, connection: libvirt.virConnect, names: set[str]) -> None:
         for name in sorted(names):

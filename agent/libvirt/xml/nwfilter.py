@@ -163,6 +163,17 @@ def set_filter(interface: etree._Element, definition: DomainDefinition, port: Po
         etree.SubElement(interface, "filterref", filter=name)
 
 
+def add_tag_filters(root: etree._Element, definition: DomainDefinition) -> list[etree._Element]:
+    """Update a domain's unfiltered NICs that have begun to drop tags; return them."""
+    changed = []
+    for port in definition.ports:
+        interface = interface_of(root, port.mac)
+        if port.drops_tags and interface is not None and not filter_of(interface):
+            add_filters(interface, port)
+            changed.append(interface)
+    return changed
+
+
 def update_filters(root: etree._Element, definition: DomainDefinition) -> list[etree._Element]:
     """Update a domain's NICs that have begun or ceased to need their own filter; return them."""
     changed = []

@@ -142,7 +142,12 @@ def create_network(
 @click.option("--no-dns", is_flag=True, help="Remove the DNS servers.")
 @_closed_option
 @click.option("--no-closed", is_flag=True, help="Remove all closed subnets.")
-@click.option("--drop-tags", is_flag=True, help="Drop the VLAN tags of new NICs; cannot be undone.")
+@click.option(
+    "--drop-tags",
+    is_flag=True,
+    help="Drop the VLAN tags of new NICs, and of existing ones of tenants other than default; "
+    "cannot be undone.",
+)
 @output_option
 @pass_invocation
 def set_network(
@@ -172,7 +177,7 @@ def set_network(
     answer = changes.patch_object(invocation, path_of("networks", name), patch, options)
     changes.show_changed(output, answer, NetworkView, _summary)
     if drop_tags and output.form is Format.TABLE and answer.decode(NetworkView).vms:
-        invocation.terminal.tell("existing NICs keep passing tags: novacron doctor lists their VMs")
+        invocation.terminal.tell("novacron doctor lists the VMs whose NICs still pass tags")
 
 
 def _table(networks: Sequence[NetworkView], _: datetime) -> Table:

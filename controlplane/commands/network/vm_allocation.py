@@ -197,9 +197,9 @@ def _port_without_record(
             "a subnet: an administrator can create one (novacron network create)"
         )
         faults.append(FieldError(f"{pointer}/address", "not_allowed", message))
-    # Like a trunk, tags are only for the tenant ``default``. Agents of 0.7 lack the filter.
-    drops_tags = tenant != DEFAULT_TENANT and has_level(library, REVIEW_LEVEL)
-    return Port(network=nic.network, mac=mac, drops_tags=drops_tags)
+    # As with a trunk, only the tenant ``default`` goes without anti-spoofing unasked.
+    guarded = tenant != DEFAULT_TENANT and has_level(library, REVIEW_LEVEL)
+    return Port(network=nic.network, mac=mac, guarded=guarded)
 
 
 def too_many_ovn_nics(library: Library, new: Sequence[Port], pointer: str) -> Iterator[FieldError]:

@@ -8,6 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import outside_users, ranges_overlap
+from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.library import change_named, delete_named, make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import (
@@ -17,12 +18,17 @@ from controlplane.commands.upgrade import (
     has_level,
     require_level,
 )
+from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
+from shared.model import DEFAULT_TENANT, Vm
+from shared.parts.attachments import Port
 from shared.records.networks import Network
 from shared.records.vm_groups import GroupVersion, VmGroup
 
 TRUNKS = "VLAN trunks"
 DROPPING_TAGS = "networks that drop VLAN tags"
+# A transaction is limited to 128 writes, and each VM also gets an audit record.
+VMS_AT_ONCE = 50
 
 
 class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
@@ -48,8 +54,9 @@ class CreateNetwork(Struct, frozen=True, kw_only=True, tag="create_network"):
 
 
 class DropNetworkTags(Struct, frozen=True, kw_only=True, tag="drop_network_tags"):
-    """Makes a network's new NICs drop tags, and returns its id. Existing guests may rely on them.
+    """Makes a network's NICs drop tags, and returns its id. A repetition continues with more VMs.
 
+    Existing NICs of the tenant ``default`` stay: they may be those of the site's own firewall.
     Raises NotFound, UpgradeUnfinished, ValidationFailed.
     """
 
@@ -62,7 +69,30 @@ class DropNetworkTags(Struct, frozen=True, kw_only=True, tag="drop_network_tags"
         if not (network.passes_all_tags or network.drops_tags):
             message = f"network {network.name!r} does not pass all VLAN tags"
             raise ValidationFailed((FieldError("/drop_tags", "not_allowed", message),))
+        vms = transaction.vms_in_network(network.key)
+        due = [vm for vm in vms if vm.tenant != DEFAULT_TENANT and passes_tags(vm, network.key)]
+        for vm in sorted(due, key=lambda vm: vm.id)[:VMS_AT_ONCE]:
+            ports = tuple(
+                replace(port, drops_tags=True) if _is_open(port, network.key) else port
+                for port in ports_of(vm.id, vm.spec, vm.ports)
+            )
+            put_vm(transaction, replace(vm, ports=ports))
+            transaction.audit("vm.set_nic", vm.id, self.by, vm.tenant)
         return change_named(transaction, "network", replace(network, drops_tags=True), self.by)
+
+
+def passes_tags(vm: Vm, network_key: str) -> bool:
+    """An adopted domain keeps its own definition, whatever its network says.
+
+    A VM at a cloud, or one that has given up its NICs to a successor, is on no bridge.
+    """
+    if vm.adoption or vm.cloud or (vm.transit and vm.transit.given_up):
+        return False
+    return any(_is_open(port, network_key) for port in ports_of(vm.id, vm.spec, vm.ports))
+
+
+def _is_open(port: Port, network_key: str) -> bool:
+    return port.network_key == network_key and port.passes_all_tags
 
 
 def reserved_range_faults(outside: Iterable[Network], new: Network) -> Iterator[FieldError]:

@@ -36,10 +36,7 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     elif fault is None:
         return vm
     else:
-        is_guard = any(port.reserved_ips for port in vm.ports) and not filtered_nics(vm)
-        message = (
-            f"its {'virtual IPs' if is_guard else 'security groups'} are not enforced: {fault}"
-        )
+        message = f"its {_filters_of(vm)} are not enforced: {fault}"
         since = transaction.now if known is None else known.since
         noted = Condition(
             type=FILTERED, status=False, reason=BRIDGE_RULES_PENDING, message=message, since=since
@@ -49,6 +46,15 @@ def observe_firewall(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         vm = replace(vm, status=status)
         transaction.put(vm)
     return vm
+
+
+def _filters_of(vm: Vm) -> str:
+    if not filtered_nics(vm):
+        if any(port.reserved_ips for port in vm.ports):
+            return "virtual IPs"
+        if any(port.drops_tags for port in vm.ports):
+            return "filters of VLAN tags"
+    return "security groups"
 
 
 def observe_taps(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:

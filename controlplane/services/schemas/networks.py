@@ -65,7 +65,8 @@ class NetworkPatch(Struct, frozen=True, kw_only=True):
     """``router``: the router of an overlay network; null detaches it. ``dns``: the servers for new
     NICs, and for guests that use DHCP in an overlay network. ``closed`` replaces the closed
     subnets of an outside network. ``drop_tags``: new NICs of a network that ``passes_all_tags`` can
-    no longer send VLAN tags; this cannot be undone.
+    no longer send VLAN tags, nor can existing ones of tenants other than ``default``, of up to 50
+    VMs for each request; this cannot be undone.
     """
 
     router: Reference | UnsetType | None = UNSET

@@ -206,3 +206,29 @@ async def test_running_nic_gets_virtual_ips_under_its_reference_and_leaves_no_ru
             assert "<rule" not in process.virsh("nwfilter-dumpxml", SHARED_VIRTUAL_IPS)
             await driver.firewalls.apply(having(), migrating=False)
             assert passed() == set()
+
+
+@pytest.mark.long
+@pytest.mark.libvirt
+async def test_running_nics_begin_to_drop_tags_with_and_without_a_filter_of_their_own(
+    libvirtd: LibvirtProcess, tmp_path: Path
+) -> None:
+    def unguarded(*ports: int, drops_tags: bool) -> DomainDefinition:
+        wanted = allowing(*ports)
+        changed = (replace(port, guarded=False, drops_tags=drops_tags) for port in wanted.ports)
+        return replace(wanted, ports=tuple(changed))
+
+    def dropping() -> int:
+        rules = run(*libvirtd.inside, "ebtables", "-t", "nat", "-L").split("Bridge chain: ")
+        return sum(chain.startswith("libvirt-I-") and "802_1Q -j DROP" in chain for chain in rules)
+
+    async with libvirt_node(libvirtd, tmp_path) as node:
+        await node.driver.define(unguarded(80, drops_tags=False))
+        await node.driver.start(NAME, 1)
+        await node.driver.firewalls.apply(unguarded(drops_tags=False), migrating=False)
+        assert dropping() == 0
+
+        for _ in range(2):
+            await node.driver.firewalls.apply(unguarded(drops_tags=True), migrating=False)
+            assert dropping() == 2
+        assert (node.own_filters(), node.own_filters("--inactive")) == ([True, False], [False] * 2)

@@ -10,6 +10,7 @@ import pytest
 from agent.hypervisor.port import DomainDefinition
 from agent.simulated.fabric import MigrationTimes
 from agent.simulated.firewalls import SimulatedFirewalls
+from controlplane.commands.resources import networks
 from controlplane.features.security_groups.schemas import (
     NewSecurityGroup,
     NicPatch,
@@ -18,6 +19,8 @@ from controlplane.features.security_groups.schemas import (
 from controlplane.features.security_groups.services.groups import change_group, create_group
 from controlplane.features.security_groups.services.nics import set_nic_groups
 from controlplane.services.checks.vms import check_vm
+from controlplane.services.resources.networks import change_network, create_network
+from controlplane.services.schemas.networks import NetworkPatch, NewNetwork
 from controlplane.services.vm.vms import act_on_vm, delete_vm
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import FILTERED, PLACED, condition
@@ -108,6 +111,32 @@ def test_groups_and_their_rules_apply_to_a_running_guest_at_once() -> None:
         await it.bench.ended(await delete_vm(it.bench.cluster.context(), ADMIN, "web-1"))
         await it.bench.until(lambda: not node.state.filters, AT_ONCE_S)
 
+    run(story, PLAIN)
+
+
+def test_running_guest_gets_the_filter_of_tags_or_says_why_not(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    applied, faults = list[bool](), ["no nwfilter"]
+
+    async def apply(_: object, definition: DomainDefinition, *, migrating: bool) -> None:
+        if faults:
+            raise HypervisorError(faults[0])
+        applied.append(definition.ports[0].drops_tags)
+
+    async def story(it: Story) -> None:
+        context = it.bench.cluster.context()
+        await create_network(context, ADMIN, NewNetwork(name="lan", guarded=False))
+        await change_network(context, ADMIN, "lan", NetworkPatch(drop_tags=True))
+        message = "its filters of VLAN tags are not enforced: no nwfilter"
+        await it.bench.until(lambda: it.fault() == message, AT_ONCE_S)
+        faults.clear()
+        await it.bench.until(lambda: applied and not it.fault(), 10)
+        assert (all(applied), it.vm.status.generation) == (True, 1)
+
+    monkeypatch.setattr(SimulatedFirewalls, "apply", apply)
+    # The bench's VM stands for that of another tenant.
+    monkeypatch.setattr(networks, "DEFAULT_TENANT", "")
     run(story, PLAIN)
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.resources import networks
 from controlplane.commands.resources.networks import CreateNetwork
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.commands.vm.adoption import plugged
@@ -141,34 +142,49 @@ async def test_unguarded_network_drops_tags_unless_it_is_a_trunk_or_older(
 
 
 @pytest.mark.parametrize(
-    ("tenant", "is_finalized", "drops"),
-    [("red", True, True), ("red", False, False), (ADMIN, True, False)],
+    ("tenant", "is_finalized", "guarded", "is_finding"),
+    [("red", True, True, False), ("red", False, False, True), (ADMIN, True, False, False)],
 )
-async def test_only_the_default_tenant_sends_tags_in_a_network_without_a_record(
-    world: OvnApiWorld, tenant: str, is_finalized: bool, drops: bool
+async def test_only_the_default_tenant_is_unguarded_in_a_network_without_a_record(
+    world: OvnApiWorld, tenant: str, is_finalized: bool, guarded: bool, is_finding: bool
 ) -> None:
+    def findings() -> list[tuple[str, bool]]:
+        return [(issue.name, "anti-spoofing" in issue.detail) for issue in check_tags(world.state)]
+
     world.join("n1", networks=("plain",))
+    cluster = world.state.cluster()
     if not is_finalized:
         world.before_finalizing()
     (port,) = (await world.create("web", "plain", by=tenant)).ports
-    assert port.drops_tags is drops
+    world.state.put(cluster, world.state.revision)
+    assert (port.guarded, findings()) == (guarded, [("plain", True)] * is_finding)
+    await world.call("GET findings", by=ADMIN)
+
+    await world.call("POST networks", {"name": "plain"}, by=ADMIN)
+    assert findings() == [("plain", True)] * is_finding
+    await world.call("DELETE vms/web/nics/plain", by=tenant)
+    await world.call("POST vms/web/nics", {"network": "plain"}, by=tenant)
+    assert findings() == []
 
 
-async def test_old_network_drops_the_tags_of_new_nics_and_doctor_names_the_others(
-    world: OvnApiWorld,
+async def test_old_network_drops_tags_except_on_existing_nics_of_the_default_tenant(
+    world: OvnApiWorld, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def warnings() -> list[tuple[str, bool]]:
-        return [(each.own, "--drop-tags" in each.remedy) for each in check_tags(world.state)]
+        return [(issue.own, "--drop-tags" in issue.remedy) for issue in check_tags(world.state)]
 
+    monkeypatch.setattr(networks, "VMS_AT_ONCE", 1)
     cluster, request, drop = world.state.cluster(), "PATCH networks/open", {"drop_tags": True}
     world.state.put(replace(cluster, schema_level=TOPOLOGY_LEVEL), world.state.revision)
     await world.bridged("open", guarded=False)
     await world.create("firewall", "open", by=ADMIN)
+    await world.bridged("other", guarded=False)
     await world.create("web", "open")
+    await world.create("www", "open", "other")
     assert (await world.call(request, drop, by=ADMIN, status=409))["code"] == "upgrade_unfinished"
     assert warnings() == []
     world.state.put(cluster, world.state.revision)
-    assert warnings() == [(": web", True)]
+    assert warnings() == [(": web, www", True), (": www", True)]
     findings = (await world.call("GET findings", by=ADMIN))["items"]
     assert "network_passes_tags" in {each["code"] for each in findings}
 
@@ -177,11 +193,12 @@ async def test_old_network_drops_the_tags_of_new_nics_and_doctor_names_the_other
     assert "/drop_tags" in await world.faults("PATCH networks/fw", drop, by=ADMIN)
     assert not (await world.call(request, drop, by=ADMIN))["passes_all_tags"]
     assert (await world.create("new", "open")).ports[0].drops_tags
-    assert warnings() == [(": firewall, web", False)]
+    assert sum(world.vm(name).ports[0].drops_tags for name in ("web", "www")) == 1
+    assert [can_drop for _, can_drop in warnings()] == [True, True]
 
-    await world.call("DELETE vms/web/nics/open")
-    await world.call("POST vms/web/nics", {"network": "open"})
-    assert warnings() == [(": firewall", False)]
+    await world.call(request, drop, by=ADMIN)
+    assert [port.drops_tags for port in world.vm("www").ports] == [True, False]
+    assert warnings() == [(": firewall", False), (": www", True)]
 
 
 async def test_trunk_waits_for_the_finalized_upgrade(world: OvnApiWorld) -> None:

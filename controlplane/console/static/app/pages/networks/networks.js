@@ -173,8 +173,8 @@ function setDns({ id, name, dns }) {
 
 /** @param {NetworkView} network */
 function dropTags({ id, name }) {
-  const label = "Drop the VLAN tags of new NICs";
-  const hint = "cannot be undone; existing NICs pass tags until you replace them";
+  const label = "Drop the VLAN tags of its NICs";
+  const hint = "cannot be undone; existing NICs of the tenant default keep passing tags";
   openForm({
     title: `VLAN tags of ${name}`,
     verb: "Save",
