@@ -22,6 +22,7 @@ from shared.parts.firewall import PORT_MAX, IpProtocol
 _MACHINES_SET = "machines"
 # Clouds serve the credentials of a machine there.
 _LINK_LOCAL = "169.254.0.0/16"
+_WITH_ACK = "tcp.flags == 0x10/0x10"
 _PORT_KEY_MAX = 32767
 # In a switch: the key of the port to the router, or to the uplink. In a router: the key that OVN
 # gives the gateway's port, which cannot be requested.
@@ -138,7 +139,12 @@ def _policies(subnets: str, outer: OuterPort) -> Iterator[tuple[int, str, str]]:
     for port in outer.api_ports:
         yield 400, f"{own} && ip4.dst == $api_{port} && tcp.dst == {port}", "allow"
     # Policies know no connections. These are the replies to a machine that calls a floating IP.
-    yield 400, f"{own} && (tcp.flags == 0x10/0x10 || icmp4.type == 0)", "allow"
+    if outer.floating:
+        called = ", ".join(internal for _, internal in outer.floating)
+        yield 400, f"ip4.src == {{{called}}} && ({_WITH_ACK} || icmp4.type == 0)", "allow"
+    # Not only from its backends: a VM that has ceased to be one keeps its TCP connections.
+    for port in sorted({lb.target_port for lb in outer.balancers if lb.protocol is IpProtocol.TCP}):
+        yield 400, f"{own} && {_WITH_ACK} && tcp.src == {port}", "allow"
     yield 300, f"ip4.dst == ${_MACHINES_SET}", "drop"
     if outer.closed:
         yield 300, "ip4.dst == {" + ", ".join(outer.closed) + "}", "drop"

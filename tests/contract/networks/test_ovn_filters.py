@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import AsyncIterator
 from pathlib import Path
 
@@ -9,17 +10,30 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.features.ovn import ovsdb
-from controlplane.features.ovn.central import NORTH_SOCKET
+from controlplane.features.ovn.central import NORTH_SOCKET, SOUTH_SOCKET
 from controlplane.features.ovn.north import DATABASE
 from controlplane.features.ovn.simulated_nodes import Packet, Place
 from controlplane.features.ovn.simulated_policy import Datagram
-from controlplane.features.ovn.wiring import Filter, Rewiring, Wiring, difference
+from controlplane.features.ovn.wiring import (
+    MACHINES,
+    Balancer,
+    Filter,
+    InnerPort,
+    LogicalRouter,
+    Machines,
+    OuterPort,
+    OutsideSwitch,
+    Rewiring,
+    Wiring,
+    difference,
+)
 from shared.errors import Unavailable
 from shared.parts.firewall import ALLOW_ALL, FirewallRule, IpProtocol, parse_rule
 from tests.contract.networks.ovn_cases import (
     BLUE_1,
     BLUE_2,
     NICS,
+    RED,
     RED_1,
     RED_2,
     TWO_NODES,
@@ -29,6 +43,7 @@ from tests.contract.networks.ovn_cases import (
     wiring,
 )
 from tests.contract.networks.ovn_worlds import SimulatedWorld, World, real_world
+from tests.lab.commands import run
 
 SERVICES = ("tcp:22", "tcp:7999", "tcp:8000", "tcp:8080", "tcp:8081", "udp:22", "ping", "icmp")
 
@@ -209,3 +224,61 @@ async def test_read_notices_an_acl_that_another_program_has_changed(
 
         with pytest.raises(Unavailable, match="another program"):
             await central.read()
+
+
+@pytest.mark.long
+async def test_router_passes_replies_to_machines_only_from_what_they_can_call(
+    tmp_path: Path,
+) -> None:
+    machine, other = "192.0.2.5", "192.0.2.6"
+    outer = OuterPort(
+        switch="public",
+        address="192.0.2.100",
+        subnet="192.0.2.0/24",
+        first="192.0.2.100",
+        next_hop="192.0.2.1",
+        mtu=1442,
+        gateways=("n1",),
+        floating=(("192.0.2.101", NICS[RED_1].address),),
+        balancers=(
+            Balancer(
+                id="web",
+                address="192.0.2.102",
+                protocol=IpProtocol.TCP,
+                port=80,
+                target_port=8080,
+                check_s=0,
+                backends=(),
+            ),
+        ),
+    )
+    inner = InnerPort(switch="red", key=RED.key, subnet=RED.subnet)
+    policy = {
+        "public": OutsideSwitch(key=9, uplink="wan"),
+        "edge": LogicalRouter(key=10, inner=(inner,), outer=outer),
+        MACHINES: Machines(addresses=(machine,)),
+    }
+    packets = {
+        "syn": "tcp.flags == 0x2 && tcp.src == 8080",
+        "ack": "tcp.flags == 0x10 && tcp.src == 22",
+        "backend": "tcp.flags == 0x10 && tcp.src == 8080",
+        "pong": "icmp4.type == 0",
+    }
+
+    async def leaving(sender: Place, to: str) -> list[str]:
+        ends = f"ip4.src == {NICS[sender].address} && ip4.dst == {to} && ip.ttl == 64"
+        start = f'inport == "edge-red" && eth.dst == 02:6e:64:{RED.key.to_bytes(3).hex(":")}'
+        command = ("ovn-trace", f"--db=unix:{tmp_path / 'south' / SOUTH_SOCKET}", "edge")
+        traces = {
+            name: await asyncio.to_thread(run, *command, f"{start} && {ends} && {terms}")
+            for name, terms in packets.items()
+        }
+        return [name for name, trace in traces.items() if "lr_in_arp_resolve" in trace]
+
+    async with real_world(tmp_path) as world:
+        routed = replace(wiring(), policy=policy)
+        async with world.replicas["r1"].serve(routed, TWO_NODES, lambda: None):
+            (tmp_path / "south").symlink_to(world.files("r1"))
+            assert await leaving(RED_2, other) == [*packets]
+            assert await leaving(RED_1, machine) == ["ack", "backend", "pong"]
+            assert await leaving(RED_2, machine) == ["backend"]

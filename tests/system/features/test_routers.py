@@ -120,6 +120,8 @@ def test_a_replica_is_reachable_only_at_the_api_port(cluster: RouterCluster) -> 
             assert cluster.greeting_for("db", MACHINE_ON_GUEST_LAN, port) == expected
     with socket.socket() as client:
         assert greeting_on(client, WEB_2) == "web-2"
+    with socket.socket() as client:
+        assert greeting_on(client, BALANCED).startswith("web-")
 
 
 def test_removed_rule_ends_its_connections_at_once(cluster: RouterCluster) -> None:
