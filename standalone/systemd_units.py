@@ -22,8 +22,8 @@ CURRENT = PLACE.parents[1] / "current"
 TMPFILES = Path(f"/etc/tmpfiles.d/{AGENT}.conf")
 # Installed with the agent; only an administrator enables it.
 BRIDGE_FIREWALL = "novacron-bridge-firewall"
-# Installed with the agent, whose unit starts it.
-START_GUARD = "novacron-start-guard"
+# Installed with the agent, whose unit starts them.
+GUARDS = ("novacron-flush-guard", "novacron-start-guard")
 # Installed and enabled with the agent.
 HARDWARE = "novacron-hardware"
 HARDWARE_SCRIPT = Path(f"/usr/local/lib/novacron/{HARDWARE}.sh")
@@ -41,7 +41,7 @@ def place(service: str, environment: Path) -> None:
     set_timeout_factor(unit_file(service), timeouts.TIMEOUT_FACTOR)
     if service == AGENT:
         _write(TMPFILES, (units / f"{service}.tmpfiles").read_text(encoding="utf-8"))
-        for helper in (BRIDGE_FIREWALL, START_GUARD):
+        for helper in (BRIDGE_FIREWALL, *GUARDS):
             if (unit := units / f"{helper}.service").exists():
                 _write(unit_file(helper), unit.read_text(encoding="utf-8"))
             else:
@@ -69,8 +69,8 @@ def remove(service: str) -> None:
     set_timeout_factor(unit_file(service), 1)
     if service == AGENT:
         TMPFILES.unlink(missing_ok=True)
-        remove(BRIDGE_FIREWALL)
-        remove(START_GUARD)
+        for helper in (BRIDGE_FIREWALL, *GUARDS):
+            remove(helper)
         _remove_triggered(_hardware_files())
         _remove_triggered(_files_unit_files())
         FILES_CONFIG.unlink(missing_ok=True)

@@ -49,6 +49,7 @@ HELPER_UNITS = {
         "novacron-bridge-firewall",
         "novacron-files",
         "novacron-files@",
+        "novacron-flush-guard",
         "novacron-hardware",
         "novacron-start-guard",
     )

@@ -178,6 +178,7 @@ def test_archive_of_a_part_holds_its_systemd_files(part: Part, archives: Path) -
         "files.py",
         "files.socket",
         "files@.service",
+        "flush-guard.service",
         "hardware.service",
         "hardware.timer",
         "hardware.sh",

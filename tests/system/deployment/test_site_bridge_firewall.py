@@ -91,3 +91,35 @@ def test_nodes_firewall_restores_itself_and_anti_spoofing_after_a_flush() -> Non
 
         node.run("systemctl stop novacron-firewall")
         assert "table inet novacron\n" not in node.run("nft list tables") + "\n"
+
+
+def test_flush_guard_restores_anti_spoofing_on_a_node_without_a_firewall() -> None:
+    guard = "novacron-flush-guard"
+    files = {
+        f"/etc/systemd/system/{guard}.service": (ROOT / f"systemd/{guard}.service").read_text(),
+        "/root/binding.xml": BINDING,
+    }
+    flushes = (
+        "nft flush ruleset",
+        "nft 'flush ruleset; add table inet novacron_flush_guard'",
+        f"systemctl stop {guard} && nft flush ruleset && systemctl start {guard}",
+    )
+    with FullLab(1) as lab:
+        (node,) = lab.nodes
+
+        def has(text: str) -> bool:
+            return text in node.run("nft list ruleset")
+
+        for path, text in files.items():
+            node.run(f"printf %s {shlex.quote(text)} >{path}")
+        node.run(f"systemctl daemon-reload && systemctl start libvirtd {guard}")
+        node.run("ip link add port type veth peer name guest")
+        node.run("virsh nwfilter-binding-create /root/binding.xml")
+        wait_until(lambda: has("novacron_flush_guard"), "the guard's table")
+        for flush in flushes:
+            node.run(flush)
+            wait_until(lambda: has("chain libvirt-I-port"), f"the rules after {flush}", limit_s=60)
+            # Waits until libvirt has finished.
+            node.run("virsh nwfilter-binding-delete port")
+            node.run("virsh nwfilter-binding-create /root/binding.xml")
+        assert node.run(f"journalctl -u {guard}").count("reloading libvirtd") == len(flushes)

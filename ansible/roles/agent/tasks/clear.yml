@@ -50,10 +50,13 @@
     - novacron-agent
     - novacron-firewall
 
-- name: Remove the start guard
+- name: Remove the guards
   ansible.builtin.file:
-    path: /etc/systemd/system/novacron-start-guard.service
+    path: /etc/systemd/system/{{ item }}
     state: absent
+  loop:
+    - novacron-flush-guard.service
+    - novacron-start-guard.service
 
 - name: Remove novacron-files.socket
   ansible.builtin.include_tasks: files_unit_remove.yml

@@ -105,8 +105,8 @@
     - name: Configure the bridge firewall
       ansible.builtin.include_tasks: bridge_firewall.yml
 
-    - name: Install the start guard
-      ansible.builtin.include_tasks: start_guard.yml
+    - name: Install the start guard and the flush guard
+      ansible.builtin.include_tasks: guards.yml
 
     - name: Set up novacron-files.socket
       ansible.builtin.include_tasks: files_unit.yml

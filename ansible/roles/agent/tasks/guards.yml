@@ -1,0 +1,25 @@
+---
+- name: Check which guards this version has
+  ansible.builtin.stat:
+    path: /opt/novacron/{{ novacron_version }}/agent/systemd/{{ item }}
+  loop:
+    - novacron-flush-guard.service
+    - novacron-start-guard.service
+  register: agent_guards_shipped
+
+# The agent's unit starts and stops them.
+- name: Create the guards' units
+  ansible.builtin.copy:
+    src: /opt/novacron/{{ novacron_version }}/agent/systemd/{{ item }}
+    remote_src: true
+    dest: /etc/systemd/system/{{ item }}
+    owner: root
+    group: root
+    mode: "0644"
+  loop: "{{ agent_guards_shipped.results | selectattr('stat.exists') | map(attribute='item') | list }}"
+
+- name: Remove guards after a rollback
+  ansible.builtin.file:
+    path: /etc/systemd/system/{{ item }}
+    state: absent
+  loop: "{{ agent_guards_shipped.results | rejectattr('stat.exists') | map(attribute='item') | list }}"
