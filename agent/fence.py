@@ -149,6 +149,8 @@ class VmFacts(Struct, frozen=True, kw_only=True, tag="vm"):
     foreign_files: tuple[ForeignFile, ...] = field(name="covers", default=())
     # The number of the last disk change with which the guest ran here.
     ran_change: int = -1
+    # The name of an adopted domain whose guest ran here; it names libvirt's log.
+    ran_as: str = ""
     # Copies that have all of a disk's data (see ``agent/storage/disk_following.py``).
     complete_files: tuple[str, ...] = ()
     # Started disk moves: they may have copies here to which no guest has written.
@@ -352,6 +354,9 @@ class Fence:
     async def remember_run(self, vm_id: str, change: int) -> None:
         """Persist the number of the disk change with which a guest runs."""
         await self._change(vm_id, lambda facts: replace(facts, ran_change=change))
+
+    async def remember_domain(self, vm_id: str, name: str) -> None:
+        await self._change(vm_id, lambda facts: replace(facts, ran_as=name))
 
     async def record_complete_file(self, vm_id: str, name: str) -> None:
         """Persist that a disk's new file has all data, before a guest writes to it alone."""

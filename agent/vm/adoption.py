@@ -60,6 +60,8 @@ class Adoptions:
         if (domain.vm_id, domain.generation) != (desired.vm_id, desired.generation):
             log.info("%s: marked as managed", desired.name)
             await self._fence.use_generation(desired.vm_id, desired.generation)
+            if domain.power in RUNNING_POWERS:
+                await self._fence.remember_domain(desired.vm_id, domain.name)
             await self._hypervisor.mark(definition_of(desired, desired.generation))
         return await self._find(desired)
 

@@ -57,6 +57,8 @@ class OutsideMigrations:
             await self._fence.use_generation(vm_id, generation)
         if domain is not None and domain.power in RUNNING_POWERS:
             self._read.discard((vm_id, desired.domain_name))
+            if desired.adopted and is_this and facts.ran_as != desired.domain_name:
+                await self._fence.remember_domain(vm_id, desired.domain_name)
         elif domain is None or is_this:
             await self._read_logs({vm_id: desired.domain_name})
         if domain is None or is_this:
@@ -70,7 +72,7 @@ class OutsideMigrations:
         for facts in self._fence.vms():
             domain = listed.get(facts.vm_id)
             if domain is None:
-                names[facts.vm_id] = facts.vm_id
+                names[facts.vm_id] = facts.ran_as or facts.vm_id
             elif domain.power not in RUNNING_POWERS and domain.generation == facts.used_generation:
                 names[facts.vm_id] = domain.name
         self._read &= set(names.items())
@@ -140,4 +142,5 @@ def _is_unaccounted(facts: VmFacts) -> bool:
 
     The log of a VM that has not run since it came back ends with its earlier migration.
     """
-    return facts.ran_change >= 0 and not (facts.outgoing or facts.sent or facts.departed)
+    has_run = facts.ran_change >= 0 or bool(facts.ran_as)
+    return has_run and not (facts.outgoing or facts.sent or facts.departed)

@@ -9,6 +9,7 @@ import pytest
 
 from controlplane.services.schemas.requests import AdoptOrder
 from controlplane.services.vm.adoption import adopt_domain, release_vm
+from controlplane.services.vm.displaced import LocateOrder, locate_vm
 from shared.derived.states import vm_phase
 from shared.model import ObservedPower, OperationState, VmPhase
 from shared.parts.adoption import AdoptionStage
@@ -155,5 +156,42 @@ def test_a_release_waits_for_a_node_that_is_away_and_leaves_the_guest() -> None:
         guest = node.state.domains[PET]
         assert (guest.vm_id, guest.power) == (None, ObservedPower.RUNNING)
         assert not bench.judge.replay.vms
+
+    run(story)
+
+
+@pytest.mark.parametrize(
+    ("is_migrated", "is_gone", "has_moved"),
+    [(True, True, False), (True, False, True), (False, True, False), (False, False, True)],
+)
+def test_after_a_reboot_the_log_tells_a_migration_by_virsh_from_a_crash(
+    is_migrated: bool, is_gone: bool, has_moved: bool
+) -> None:
+    async def story(bench: Bench) -> None:
+        node = await home(bench)
+        await managed(bench, node)
+        await bench.settled()
+        if has_moved:
+            await bench.ended(await bench.migrate(PET))
+            await asyncio.sleep(5)
+            node = bench.cluster.nodes[bench.places()[PET]]
+        generation = node.state.domains[PET].generation
+        node.crash_agent()
+        if is_migrated:
+            node.state.migrate_by_hand(PET, None, undefine=is_gone)
+        elif is_gone:
+            node.state.undefine(PET)
+        node.lose_power()
+        node.boot()
+        await asyncio.sleep(45)
+        (vm,) = bench.judge.replay.vms.values()
+        is_held = vm_phase(vm) is VmPhase.UNKNOWN
+        assert (is_held, vm.status.generation == generation) == (is_migrated, is_migrated)
+        if is_migrated and not is_gone:
+            await locate_vm(bench.cluster.context(), ADMIN, PET, LocateOrder(node=node.name))
+            await asyncio.sleep(5)
+            await agent_dies(bench, node)
+            await asyncio.sleep(45)
+            assert vm_phase(bench.judge.replay.vms[vm.id]) is VmPhase.STOPPED
 
     run(story)
