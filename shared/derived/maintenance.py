@@ -15,6 +15,8 @@ from shared.parts.cluster.maintenance import UpdateStage
 from shared.records.cluster import Cluster
 
 SHUTDOWN_BAN = "the cluster is shut down until novacron cluster start"
+# The cordon that stands in for a mark, in records of a release that has none.
+UPDATE_FOUND = "its update may still be running. Uncordon the node once that is over"
 _OPEN_STAGES = (UpdateStage.CHECKING, UpdateStage.EVACUATING)
 
 
@@ -27,6 +29,8 @@ def start_ban(cluster: Cluster | None, node: Node, vm: Vm) -> str:
     """Return why a VM must not start on a node; empty if it may."""
     if is_shut_down(cluster):
         return SHUTDOWN_BAN
+    if node.cordoned and UPDATE_FOUND in node.cordon_reason:
+        return f"its node's update may still run; afterwards: novacron node uncordon {node.name}"
     mark = node.maintenance
     if mark is None or mark.stage in _OPEN_STAGES:
         return ""

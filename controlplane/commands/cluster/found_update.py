@@ -14,6 +14,7 @@ from controlplane.commands.node.maintenance import (
 from controlplane.commands.node.nodes import put_cordon
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from shared.derived.maintenance import UPDATE_FOUND
 from shared.model import Node
 from shared.parts.cluster.maintenance import EarlierCordon, NodeMaintenance, UpdateStage
 from shared.records.maintenance import MaintenanceRun, NodeOutcome, RunNode, RunState
@@ -24,7 +25,8 @@ _FOUND = "the control plane was restored to a backup from before this update"
 class RecordFoundUpdate(Struct, frozen=True, kw_only=True):
     """Marks a node without guests as interrupted in its boot ``boot_id``.
 
-    A backup from before the upgrade was finalized can hold no mark, so its node is only cordoned.
+    A backup from before the upgrade was finalized can hold no mark. Its node gets a cordon instead,
+    which forbids starts and fencing until a person lifts it.
     """
 
     node_id: str
@@ -36,10 +38,13 @@ class RecordFoundUpdate(Struct, frozen=True, kw_only=True):
         mark = node.maintenance
         if mark is not None and mark.stage is UpdateStage.FAILED:
             return
+        if not has_level(transaction, REVIEW_LEVEL):
+            if UPDATE_FOUND not in (earlier := node.cordon_reason):
+                reason = UPDATE_FOUND + (f" (before: {earlier})" if earlier else "")
+                put_cordon(transaction, node, self.by, cordoned=True, reason=reason, hands_off=True)
+            return
         if not node.cordoned:
             put_cordon(transaction, node, self.by, cordoned=True, reason=UNVERIFIED)
-        if not has_level(transaction, REVIEW_LEVEL):
-            return
         if mark is None:
             run_id = self._enter_run(transaction, node)
             mark = NodeMaintenance(run=run_id, stage=UpdateStage.UPDATING, since=transaction.now)

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from agent.fence import Fence
 from controlplane.commands.node.maintenance import UNVERIFIED
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.features.maintenance.commands.runs import is_in_doubt
 from controlplane.features.maintenance.steps import STEP_DOWNS_MAX
 from controlplane.services.node.nodes import remove_node
@@ -20,6 +21,7 @@ from controlplane.services.schemas.requests import MigrateOrder
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm
 from shared.derived.states import VmAction
+from shared.derived.vm_properties import PLACED, condition
 from shared.errors import HypervisorUnavailable, StateConflict
 from shared.model import Power
 from shared.parts.cluster.maintenance import UpdateStage
@@ -434,6 +436,29 @@ def test_restore_of_an_older_backup_starts_nothing_before_the_reboot(
         assert (bench.node().cordon_reason, bench.node().hands_off) == (UNVERIFIED, False)
 
     play(story)
+
+
+def test_restore_of_a_backup_of_the_previous_release_starts_nothing_until_the_uncordon() -> None:
+    async def story(bench: RollBench) -> None:
+        bench.updates.script = lambda _: Script.NEVER
+        backup = await bench.disaster.back_up()
+        await bench.client.finalize_upgrade()
+        await bench.roll(ONE)
+        await bench.sees(lambda: bench.updates.begun)
+        bench.updates.reboot(bench.cluster.nodes[ONE], 2 * LEASE_S)
+        await bench.disaster.strike(backup)
+        await bench.disaster.until_recovered()
+        await asyncio.sleep(5)
+        assert bench.updates.is_busy(ONE)
+        bench.restart_leader()
+        await asyncio.sleep(4 * LEASE_S)
+        assert (bench.runner("local"), bench.node().maintenance) == (None, None)
+        assert f"node uncordon {ONE}" in condition(bench.vm("local"), PLACED).message
+        await bench.cordon(ONE, cordoned=False)
+        await bench.sees(lambda: bench.runner("local"))
+        assert bench.closed_nodes() == []
+
+    play(story, schema_level=TOPOLOGY_LEVEL)
 
 
 @pytest.mark.parametrize("guest", ["local", "shared"])

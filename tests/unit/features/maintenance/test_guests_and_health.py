@@ -8,17 +8,21 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.found_update import RecordFoundUpdate
+from controlplane.commands.node.maintenance import UNVERIFIED
+from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.features.maintenance import health
 from controlplane.features.maintenance.guests import Fate, fate_of
 from controlplane.fencing.rules import MachineFacts, MemberPlace, ReplicaPlace
-from shared.derived.maintenance import start_ban
+from shared.derived.maintenance import UPDATE_FOUND, start_ban
 from shared.model import DiskSpec, Power
 from shared.parts.cluster.maintenance import NodeMaintenance, UpdateStage
 from shared.parts.expiry import Expiry
 from shared.parts.inventory import Inventory
 from shared.parts.virtualization import EMULATION, KVM
+from shared.records.cluster import Cluster
 from shared.records.maintenance import RunOptions
-from tests.worlds.core.world import BORN, INVENTORY, CoreWorld
+from tests.worlds.core.world import BORN, CELL, INVENTORY, LEADER, CoreWorld
 
 HERE = "192.0.2.1"
 
@@ -66,6 +70,22 @@ def test_closed_node_starts_only_a_guest_that_is_still_to_be_shut_down(stage: Up
     assert may_start() == is_open
     assert may_start(stops=(vm.id,)) == (is_open or stage is UpdateStage.READY)
     assert may_start(stops=(vm.id,), is_evacuated=True) == is_open
+
+
+@pytest.mark.parametrize("earlier", ["", "new DIMM", UNVERIFIED])
+def test_found_update_bans_starts_by_a_cordon_while_no_mark_may_be_written(earlier: str) -> None:
+    world = CoreWorld()
+    vm = world.vm(world.running())
+    world.state.put(Cluster(id="c", cell=CELL, created_at=BORN, schema_level=TOPOLOGY_LEVEL), 1)
+    world.state.put(replace(world.node(), cordoned=bool(earlier), cordon_reason=earlier), 1)
+    assert not start_ban(None, world.node(), vm)
+
+    for _ in range(2):
+        world.apply(RecordFoundUpdate(node_id=world.node_id, boot_id="boot", by=LEADER))
+    node = world.node()
+    assert "novacron node uncordon" in start_ban(None, node, vm)
+    assert (node.maintenance, node.hands_off) == (None, True)
+    assert node.cordon_reason == UPDATE_FOUND + f" (before: {earlier})" * bool(earlier)
 
 
 @pytest.mark.parametrize(("own", "replica_boot"), [(("192.0.2.9",), "boot-2"), ((), "boot-1")])
