@@ -130,6 +130,14 @@ class Aws(AwsArtifacts):
         self._load_types(names)
         return tuple(_type(self._types[name]) for name in names if name in self._types)
 
+    def image_disks(self, image: str) -> tuple[CloudDisk, ...]:
+        root, volumes = _devices(self._image(image))
+        return tuple(
+            CloudDisk(type=DISK_TYPE, size_gib=volume.get("VolumeSize", 0), deleted_with_vm=True)
+            for name, volume in volumes.items()
+            if name != root
+        )
+
     def create(self, new: NewInstance) -> str:
         self._load_types([new.type])
         tags = [{"Key": TAG, "Value": new.tag}, {"Key": "Name", "Value": new.name}]
@@ -317,12 +325,18 @@ def _interfaces(nics: tuple[CloudNic, ...]) -> list[Json]:
     ]
 
 
+def _devices(image: Json) -> tuple[str, dict[str, Json]]:
+    """Return the name of an AMI's root device, and its EBS volumes by their devices."""
+    own, root = image.get("BlockDeviceMappings", ()), image["RootDeviceName"]
+    volumes = {mapping["DeviceName"]: mapping["Ebs"] for mapping in own if "Ebs" in mapping}
+    # Some AMIs call the root device /dev/sda1 and its mapping /dev/sda.
+    return root if root in volumes or root.rstrip("1") not in volumes else root.rstrip("1"), volumes
+
+
 def _mappings(image: Json, disks_gib: tuple[int, ...]) -> list[Json]:
     """Return the VM's disks and the AMI's other ones, which might otherwise outlive it."""
-    own, root = image.get("BlockDeviceMappings", ()), image["RootDeviceName"]
-    sizes: dict[str, Json] = {mapping["DeviceName"]: {} for mapping in own if "Ebs" in mapping}
-    # Some AMIs call the root device /dev/sda1 and its mapping /dev/sda.
-    root = root if root in sizes or root.rstrip("1") not in sizes else root.rstrip("1")
+    own, (root, volumes) = image.get("BlockDeviceMappings", ()), _devices(image)
+    sizes: dict[str, Json] = {name: {} for name in volumes}
     # /dev/sdf and /dev/xvdf are the same device.
     used = {name.rstrip("0123456789")[-1] for name in (root, *(m["DeviceName"] for m in own))}
     names = [

@@ -138,6 +138,9 @@ class OpenStack(GlanceImages):
             if (f := flavors.get(name))
         )
 
+    def image_disks(self, image: str) -> tuple[CloudDisk, ...]:
+        return ()
+
     def create(self, new: NewInstance) -> str:
         if len({frozenset(nic.groups) for nic in new.nics}) > 1:
             raise CloudRefused(

@@ -190,6 +190,10 @@ class CloudApi(Protocol):
         """Return those of some instance types that exist."""
         ...
 
+    async def image_disks(self, image: str) -> tuple[CloudDisk, ...]:
+        """Return the disks that an image gives each instance besides its root disk."""
+        ...
+
     async def create(self, new: NewInstance) -> str:
         """Create an instance, and return its id."""
         ...

@@ -26,6 +26,7 @@ from controlplane.features.costs.prices import (
     tariff_of,
 )
 from controlplane.services.schemas.price_views import CloudPriceView
+from shared.errors import CloudLimitExceeded
 from shared.model import Vm
 from shared.parts.cloud_instance import CloudInstance, InstanceState
 from shared.providers.port import ResourceType
@@ -198,6 +199,25 @@ class Billing:
             this_month=so_far + Fraction(running * self._left_s, self._this.ticks_in_one),
             next_month=Fraction(running_next * self._next.month_s, self._next.ticks_in_one),
             unpriced=tuple(sorted(unpriced)),
+        )
+
+    def check_limit(self, cloud: Cloud, vm: Vm, others: Iterable[Vm], cause: str = "") -> Outlook:
+        """Return the tenant's months with a VM that has no instance yet.
+
+        Raises CloudLimitExceeded, whose message begins with ``cause``.
+        """
+        outlook = self.outlook(cloud, vm.tenant, (*others, vm))
+        if outlook.limit and outlook.needed <= outlook.limit:
+            return outlook
+        unconfirmed = sum(c.instances for c in cloud.unconfirmed if c.holding.tenant == vm.tenant)
+        included = f". This includes {unconfirmed} instances whose creation is unconfirmed"
+        raise CloudLimitExceeded(
+            f"{cause}with this VM, and all of them running, the tenant's VMs at cloud {cloud.name} "
+            f"would cost {self.text(outlook.this_month)} {self.currency} this month and "
+            f"{self.text(outlook.next_month)} next month, but its limit is "
+            f"{self.text(outlook.limit)}: delete VMs there, or have an administrator raise the "
+            f"limit (novacron cloud set {cloud.name} --limit TENANT=AMOUNT)"
+            f"{included if unconfirmed else ''}"
         )
 
     def with_removed(self, cloud: Cloud, vm: Vm) -> Cloud:

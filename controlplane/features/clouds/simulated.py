@@ -59,6 +59,7 @@ class SimulatedCloud:
     A change of state takes ``transition_s``. ``unlisted`` are ids that listings omit, ``protected``
     those with termination protection. ``accounts`` are those of credentials that contain a text.
     ``blocks`` is the content of each disk, and ``starts`` counts those of each instance.
+    ``further_gib`` has the disks that images bring besides their root disks.
     """
 
     def __init__(self, account: str = "123456789012", transition_s: float = 0.0) -> None:
@@ -72,6 +73,7 @@ class SimulatedCloud:
         self.protected: set[str] = set()
         self.missing: tuple[str, ...] = ()
         self.created: list[NewInstance] = []
+        self.further_gib: dict[str, tuple[int, ...]] = {}
         self.artifacts = SimulatedArtifacts()
         self.blocks: dict[str, dict[int, int]] = {}
         self.starts: Counter[str] = Counter()
@@ -162,6 +164,11 @@ class SimulatedCloud:
     def types(self, names: tuple[str, ...]) -> tuple[InstanceType, ...]:
         return tuple(kind for kind in TYPES if kind.name in names)
 
+    def image_disks(self, image: str) -> tuple[CloudDisk, ...]:
+        uploaded = [disk.artifact.size_gib for disk in self.artifacts.disks_of(image)]
+        sizes = self.further_gib.get(image, uploaded[1:])
+        return tuple(CloudDisk(type="gp3", size_gib=size, deleted_with_vm=True) for size in sizes)
+
     def create(self, new: NewInstance) -> str:
         if not new.image.startswith("ami-") or not self.types((new.type,)):
             raise CloudRefused(f"InvalidParameterValue: no {new.type} can run {new.image}")
@@ -169,7 +176,7 @@ class SimulatedCloud:
         public = tuple(f"203.0.113.{len(self.created) % 250}" for nic in new.nics if nic.public)
         tags = {TAG: new.tag}
         uploaded = self.artifacts.disks_of(new.image)
-        sizes = (*new.disks_gib, *(disk.artifact.size_gib for disk in uploaded[1:]))
+        sizes = (*new.disks_gib, *(disk.size_gib for disk in self.image_disks(new.image)))
         made = self.add(
             new.name, new.type, sizes, tags=tags, public_addresses=public, image=new.image
         )

@@ -72,6 +72,8 @@ async def test_disks_of_the_image_are_deleted_with_the_instance(
         "RunInstances", "<instancesSet><item><instanceId>i-1</instanceId></item></instancesSet>"
     )
     await api.create(site.offer.new(disks_gib=(30, 5)))
+    further = await api.image_disks(site.offer.image)
+    assert [(disk.type, disk.size_gib) for disk in further] == [("gp3", 8)]
 
     ebs = {"Ebs.DeleteOnTermination": "true", "Ebs.VolumeType": "gp3", "Ebs.Encrypted": "true"}
     assert [fields(site, f"BlockDeviceMapping.{number}.") for number in (1, 2, 3, 4)] == [

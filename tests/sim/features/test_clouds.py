@@ -112,6 +112,23 @@ def test_creation_fails_after_two_unanswered_attempts_which_count_until_cleared(
     run(story)
 
 
+@pytest.mark.parametrize("fault", ["", "killed after"])
+def test_further_disks_of_an_image_count_before_any_instance_is_requested(fault: str) -> None:
+    async def story(bench: CloudBench) -> None:
+        bench.cloud.further_gib[bench.record().images["debian-13"]] = (400, 600)
+        await bench.change(limits={"default": "190"})
+        bench.fault_of = once("create", fault)
+        first, second = [await bench.create(name) for name in ("web-1", "web-2")]
+        await bench.done(asyncio.sleep(0, first))
+        refused = await bench.done(asyncio.sleep(0, second), "failed")
+        assert refused.error.code == CloudLimitExceeded.code
+        assert "1000 GiB of further disks" in refused.error.detail
+        assert [new.name for new in bench.cloud.created] == ["web-1"]
+        bench.check_at_rest()
+
+    run(story)
+
+
 def test_refusals_end_operations_with_the_providers_message() -> None:
     async def story(bench: CloudBench) -> None:
         await bench.done(bench.create())

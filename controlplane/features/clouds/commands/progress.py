@@ -31,7 +31,7 @@ from shared.derived.problems import problem
 from shared.derived.states import OperationEvent
 from shared.errors import NotFound
 from shared.model import Operation, Problem, StepState, Vm, VmSpec
-from shared.parts.cloud_instance import CloudInstance, InstanceState
+from shared.parts.cloud_instance import CloudDisk, CloudInstance, InstanceState
 from shared.parts.restores import NUMBERS_PER_S
 from shared.parts.spec_parts import MEMORY_MIB_MAX, MEMORY_MIB_MIN, VCPUS_MAX
 from shared.providers.port import TAG, Instance
@@ -249,11 +249,14 @@ class MarkStale(Struct, frozen=True, kw_only=True):
 class BeginRequest(Struct, frozen=True, kw_only=True):
     """Precedes each call that changes something, and proves that this leader may make it.
 
-    Raises NotFound if the operation has ended, StateConflict if the cloud is read-only.
+    ``image_disks`` are those that a creation's image brings; they count from now on. Raises
+    CloudLimitExceeded for them, NotFound if the operation has ended, and StateConflict if the cloud
+    is read-only.
     """
 
     operation_id: str
     notes: tuple[str, ...] = ()
+    image_disks: tuple[CloudDisk, ...] = ()
 
     def decide(self, transaction: Transaction) -> None:
         operation = open_one(transaction, self.operation_id)
@@ -263,7 +266,23 @@ class BeginRequest(Struct, frozen=True, kw_only=True):
         operation = replace(operation, notes=tuple(dict.fromkeys((*operation.notes, *self.notes))))
         transaction.put(_with_request(transaction, operation, StepState.RUNNING))
         if operation.kind == CREATE:
-            _add_attempts(transaction, vm, 1)
+            _add_attempts(transaction, _with_image_disks(transaction, vm, self.image_disks), 1)
+
+
+def _with_image_disks(transaction: Transaction, vm: Vm, further: tuple[CloudDisk, ...]) -> Vm:
+    instance = instance_of(vm)
+    if not further or instance.launch is None:
+        return vm
+    disks = (*instance.disks[: len(instance.launch.disks_gib)], *further)
+    if disks != instance.disks:  # Otherwise an earlier attempt has passed the limit with them.
+        vm = replace(vm, cloud=replace(instance, disks=disks))
+        cloud = transaction.resource(Cloud, instance.cloud)
+        others = (other for other in transaction.vms_at(cloud.id) if other.id != vm.id)
+        cause = f"its image brings {sum(disk.size_gib for disk in further)} GiB of further disks; "
+        Billing(transaction.all_of(PriceList), transaction.now).check_limit(
+            cloud, vm, others, cause
+        )
+    return vm
 
 
 def _add_attempts(transaction: Transaction, vm: Vm, count: int) -> None:

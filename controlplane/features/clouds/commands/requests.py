@@ -44,7 +44,6 @@ from controlplane.rules.cloud_placement import cloud_refusals
 from shared.derived.problems import named, problem
 from shared.derived.states import OperationEvent, VmAction, check_local, vm_phase
 from shared.errors import (
-    CloudLimitExceeded,
     FieldError,
     StateConflict,
     UnsupportedAtCloud,
@@ -127,19 +126,7 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
             FieldError("/cloud", "no_price", f"{name}: no price ({remedy})") for name in unpriced
         )
         raise ValidationFailed(tuple(faults))
-    outlook = billing.outlook(cloud, vm.tenant, (*others, vm))
-    if outlook.needed > outlook.limit or not outlook.limit:
-        unconfirmed = sum(c.instances for c in cloud.unconfirmed if c.holding.tenant == vm.tenant)
-        included = f". This includes {unconfirmed} instances whose creation is unconfirmed"
-        raise CloudLimitExceeded(
-            f"with this VM, and all of them running, the tenant's VMs at cloud {cloud.name} would "
-            f"cost {billing.text(outlook.this_month)} {billing.currency} this month and "
-            f"{billing.text(outlook.next_month)} next month, but its limit is "
-            f"{billing.text(outlook.limit)}: delete VMs there, or have an administrator raise the "
-            f"limit (novacron cloud set {cloud.name} --limit TENANT=AMOUNT)"
-            f"{included if unconfirmed else ''}"
-        )
-    return outlook
+    return billing.check_limit(cloud, vm, others)
 
 
 def _vms_below_limit(transaction: Transaction, cloud: Cloud) -> list[Vm]:

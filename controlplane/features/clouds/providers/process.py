@@ -19,7 +19,7 @@ from msgspec import msgpack
 
 from controlplane.features.clouds.providers import wire
 from shared.errors import CloudNotAsked, CloudUnreachable, Overloaded
-from shared.parts.cloud_instance import Account
+from shared.parts.cloud_instance import Account, CloudDisk
 from shared.providers.origins import checked_origins
 from shared.providers.port import (
     ArtifactState,
@@ -174,6 +174,9 @@ class _Api:
 
     async def types(self, names: tuple[str, ...]) -> tuple[InstanceType, ...]:
         return msgpack.decode(await self._call("types", names), type=tuple[InstanceType, ...])
+
+    async def image_disks(self, image: str) -> tuple[CloudDisk, ...]:
+        return msgpack.decode(await self._call("image_disks", image), type=tuple[CloudDisk, ...])
 
     async def create(self, new: NewInstance) -> str:
         return msgpack.decode(await self._call("create", new), type=str)

@@ -27,7 +27,7 @@ from controlplane.features.clouds.services.vms import stay_notes, staying_disks
 from controlplane.features.clouds.user_data import user_data_of
 from controlplane.reconcilers.term_parts import TermParts
 from shared.derived.problems import problem, problem_of
-from shared.errors import CloudNotAsked, CloudRefused, Overloaded
+from shared.errors import CloudLimitExceeded, CloudNotAsked, CloudRefused, Overloaded
 from shared.model import Operation, StepState, Vm
 from shared.parts.cloud_instance import InstanceState
 from shared.providers.accounts import USER_DATA_MAX
@@ -45,6 +45,8 @@ from shared.records.cloud_init import SealedSeed, Seed, owner_of
 from shared.records.clouds import CREATION_ATTEMPTS_MAX, Cloud
 from shared.records.price_lists import PriceList
 from shared.runtime.codec import unpack
+
+_EARLIER_ATTEMPT = "; if an earlier attempt has created an instance, that becomes a finding"
 
 
 class RequestSender:
@@ -89,6 +91,13 @@ class RequestSender:
             )
             await self._fail(operation, "outcome_unknown", detail)
             return
+        earlier = _EARLIER_ATTEMPT if known.launch.attempts else ""
+        try:
+            # The image of a restored VM, which has no seed, has only disks that are counted.
+            further = await self._api.image_disks(known.launch.image) if vm.seed else ()
+        except CloudRefused as refusal:
+            await self._refused(operation, refusal, earlier)
+            return
         new = NewInstance(
             name=vm.name,
             tag=known.tag,
@@ -101,13 +110,18 @@ class RequestSender:
             # Taken before the commit, so that it is also before any later leader's first poll.
             send_by_s=self._term.clock.boottime_s() + self._pace.send_within_s,
         )
-        await self._begin(operation)
+        try:
+            await self._term.applier.submit(
+                BeginRequest(operation_id=operation.id, image_disks=further)
+            )
+        except CloudLimitExceeded as excess:
+            await self._fail(operation, excess.code, f"{excess}{earlier}")
+            return
         try:
             instance_id = await self._api.create(new)
         except CloudRefused as refusal:
             await self._term.applier.submit(CreationUnsent(vm_id=vm.id))
-            earlier = "; if an earlier attempt has created an instance, that becomes a finding"
-            await self._refused(operation, refusal, earlier if known.launch.attempts else "")
+            await self._refused(operation, refusal, earlier)
         except (CloudNotAsked, Overloaded):
             await self._term.applier.submit(CreationUnsent(vm_id=vm.id))
             raise

@@ -7,11 +7,14 @@ from contextlib import nullcontext
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.transaction import Transaction
-from controlplane.features.clouds.commands.requests import check_creation
+from controlplane.commands.operations import CREATE
+from controlplane.commands.transaction import Author, Transaction
+from controlplane.features.clouds.commands.progress import BeginRequest
+from controlplane.features.clouds.commands.requests import check_creation, open_request
 from shared.errors import CloudLimitExceeded
+from shared.parts.cloud_instance import Launch
 from shared.records.clouds import Spent
-from tests.worlds.commands.cloud_records import CLOUD, PRICES, cloud_vm
+from tests.worlds.commands.cloud_records import CLOUD, PRICES, cloud_vm, disks
 from tests.worlds.core.tables import NOW, world_of
 
 
@@ -36,3 +39,27 @@ def test_limit_may_be_reached_but_not_exceeded_in_either_month(
     with nullcontext() if is_allowed else pytest.raises(CloudLimitExceeded):
         outlook = check_creation(Transaction(world.state, world.ids, NOW), cloud, cloud_vm("new"))
         assert outlook.needed == outlook.limit
+
+
+@pytest.mark.parametrize(
+    ("limit", "counted_gib", "further_gib", "is_sent"),
+    [
+        ("854", (10,), (40, 60), True),
+        ("853.99", (10,), (40, 60), False),
+        # The limit was lowered after the creation, or its first attempt, had passed it.
+        ("1", (10,), (), True),
+        ("1", (10, 40, 60), (40, 60), True),
+    ],
+)
+def test_disks_of_an_image_must_fit_the_limit_once_before_the_request(
+    limit: str, counted_gib: tuple[int, ...], further_gib: tuple[int, ...], is_sent: bool
+) -> None:
+    launch = Launch(image="ami-1", disks_gib=(10,), nics=())
+    vm = cloud_vm("new", launch=launch, disks=disks(*counted_gib))
+    world = world_of(replace(CLOUD, limits={"default": limit}), PRICES, vm)
+    transaction = Transaction(world.state, world.ids, NOW)
+    operation_id = open_request(transaction, CREATE, vm, Author("user"))
+
+    with nullcontext() if is_sent else pytest.raises(CloudLimitExceeded):
+        BeginRequest(operation_id=operation_id, image_disks=disks(*further_gib)).decide(transaction)
+        assert transaction.vm(vm.id).cloud.disks == disks(10, *further_gib)
