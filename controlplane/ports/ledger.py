@@ -57,6 +57,14 @@ class LedgerReader(Protocol):
         """Yield this replica's intact files of the last closed days, for a backup; never raises."""
         ...
 
+    def closed_days(self) -> list[date]:
+        """Return the closed days that are retained, oldest first."""
+        ...
+
+    async def closed_file(self, day: date) -> bytes:
+        """Return a closed day's file, if need be from a peer; no bytes if no replica has it."""
+        ...
+
 
 class NoLedger:
     """A ledger that has not begun."""
@@ -81,6 +89,12 @@ class NoLedger:
     async def recent_files(self) -> AsyncIterator[tuple[date, bytes]]:
         for each in tuple[tuple[date, bytes], ...]():
             yield each
+
+    def closed_days(self) -> list[date]:
+        return []
+
+    async def closed_file(self, day: date) -> bytes:
+        return b""
 
 
 class LedgerReplication(Struct, frozen=True, kw_only=True):

@@ -15,7 +15,11 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.cluster_backup.file import BackupFile
-from controlplane.features.backups.reconcilers.audit_files import BackUpAuditArchive
+from controlplane.features.backups.reconcilers.archived_files import (
+    BackUpAuditArchive,
+    BackUpLedger,
+)
+from controlplane.features.ledger.files import LedgerFolder
 from controlplane.store import audit_archive
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
@@ -38,6 +42,7 @@ from tests.vault.vault_process import VaultProcess, running_vault
 from tests.worlds.agent.relay_world import Certificates
 from tests.worlds.commands.audit_chain import chain
 from tests.worlds.core.term_parts import term_parts
+from tests.worlds.features.ledger_world import LedgerWorld
 from tests.worlds.features.own_backups import OwnBackups
 
 
@@ -113,6 +118,14 @@ def test_the_space_of_deleted_files_is_freed(vault: VaultProcess, directory: Pat
     assert size < sum(segment.stat().st_size for segment in segments) < 2 * size
 
 
+def extract_as_in(page: str, place: Path, passphrase: str) -> None:
+    text = (Path(__file__).parents[2] / "docs" / page).read_text()
+    (script,) = (block for block in text.split("```") if block.startswith("\nborg list"))
+    home = {"HOME": str(place), "PATH": os.defpath, "BORG_PASSPHRASE": passphrase}
+    script = script.replace("/srv/backups/main", str(place / "target"))
+    subprocess.check_call(("sh", "-c", script), env=home, cwd=place)
+
+
 async def test_the_audit_archive_is_sent_once_and_comes_back_as_the_manual_says(
     place: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -136,10 +149,30 @@ async def test_the_audit_archive_is_sent_once_and_comes_back_as_the_manual_says(
             await BackUpAuditArchive(term, History(None, inline, archive)).reconcile()
     assert sent == ["01", "11", "11", "21"]
 
-    page = (Path(__file__).parents[2] / "docs" / "audit.md").read_text()
-    (script,) = (block for block in page.split("```") if block.startswith("\nborg list"))
-    home = {"HOME": str(place), "PATH": os.defpath, "BORG_PASSPHRASE": passphrase}
-    script = script.replace("/srv/backups/main", str(place / "target"))
-    await asyncio.to_thread(subprocess.check_call, ("sh", "-c", script), env=home, cwd=place)
+    await asyncio.to_thread(extract_as_in, "audit.md", place, passphrase)
     back = AuditArchive(place / "audit")
     assert [record for first in back.firsts() for record in back.read(first).records] == [*records]
+
+
+async def test_the_ledger_comes_back_as_the_manual_says(place: Path) -> None:
+    it, world = OwnBackups(), LedgerWorld()
+    await it.plan("used")
+    await world.lead(world.a)
+    world.go_to(42)
+    await world.lead(world.a)
+    with running_vault(place, Certificates(place)) as vault:
+        make = MakeTarget(target=it.target().id, url=str(place / "target"))
+        passphrase = vault.call(make, TargetMade).passphrase
+
+        async def call(_: Vault, request: VaultRequest, limit_s: float = 0) -> object:
+            answer = Accepted if isinstance(request, KeepFile) else FileRead
+            return await asyncio.to_thread(vault.call, request, answer)
+
+        await BackUpLedger(
+            term_parts(state=it.world.state, vaults=call), world.a.ledger
+        ).reconcile()
+
+    await asyncio.to_thread(extract_as_in, "ledger.md", place, passphrase)
+    back = LedgerFolder(place)
+    assert len(back.days()) == 2
+    assert {day: back.read(day) for day in back.days()} == world.a.files.files

@@ -8,7 +8,10 @@ from datetime import datetime
 from controlplane.cluster_backup.take import take
 from controlplane.feature import Feature, TermSetup
 from controlplane.features.backups.checks import check_backups, check_overdue_backups
-from controlplane.features.backups.reconcilers.audit_files import BackUpAuditArchive
+from controlplane.features.backups.reconcilers.archived_files import (
+    BackUpAuditArchive,
+    BackUpLedger,
+)
 from controlplane.features.backups.reconcilers.backup_index import DropLostIndexes
 from controlplane.features.backups.reconcilers.backup_plans import BackUpByPlans, VerifyByPlans
 from controlplane.features.backups.reconcilers.backup_retention import DeleteSurplusBackups
@@ -65,6 +68,7 @@ def _on_term(setup: TermSetup) -> None:
         VerifyByPlans(term),
         DeleteSurplusBackups(term),
         BackUpAuditArchive(term, resources.history),
+        BackUpLedger(term, term.ports[LedgerReader]),
         BackUpControlPlane(term, OwnBackup(back_up_control_plane, settings.keys_file)).run,
     )
 

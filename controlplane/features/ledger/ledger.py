@@ -201,6 +201,17 @@ class Ledger:
             if data := await self.encoded(day):
                 yield day, data
 
+    def closed_days(self) -> list[date]:
+        head = self.head()
+        if head is None or head.day is None:
+            return []
+        return list(days_from(self.retained_since(head), head.day))
+
+    async def closed_file(self, day: date) -> bytes:
+        if (head := self.head()) is not None:
+            await self._gather(head, day, day)
+        return await self.encoded(day)
+
     async def encoded(self, day: date) -> bytes:
         """Return this replica's file of a day, or empty bytes if it is missing or corrupt."""
 

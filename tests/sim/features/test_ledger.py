@@ -15,6 +15,7 @@ from shared.model import Power
 from shared.records.ledger import DAY_S, ONE_DAY, Day, Line, start_of
 from tests.sim.bench import ADMIN
 from tests.sim.faults.processes import start_replica
+from tests.sim.workloads.backups import add_vault
 from tests.sim.workloads.ledger import days_at
 from tests.worlds.sim.ledger import FIRST, HOUR_S, SECOND, TIMES, Office, play
 from tests.worlds.sim.node_loss import confirm, node_of, until_silent
@@ -185,6 +186,19 @@ def test_new_damaged_and_full_replicas_come_to_the_same_files() -> None:
         for each in (new, full):
             start_replica(each)
         assert (await it.audited())[:2] == closed
+
+    play(story)
+
+
+def test_a_plans_target_gets_the_closed_days() -> None:
+    async def story(it: Office) -> None:
+        await it.close(FIRST)
+        await it.close(SECOND)
+        vault = await add_vault(it.cluster)
+        await asyncio.sleep(TURNS_S)
+        stored = [files for (_, kind), files in vault.files.items() if kind.startswith("ledger-")]
+        own = it.leader.ledger_files.files
+        assert stored == [{f"{day}.ledger": own[day]} for day in (FIRST, SECOND)]
 
     play(story)
 

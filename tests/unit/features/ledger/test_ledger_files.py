@@ -8,17 +8,21 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.format import BackupWriter, Header
 from controlplane.commands.transaction import Transaction
+from controlplane.features.backups.reconcilers.archived_files import BackUpLedger
 from controlplane.features.ledger.checks import check_ledger
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.ports.ledger import LedgerReader
 from controlplane.reconcilers.cluster.history import ForgetHistory
-from shared.errors import Unavailable
+from shared.errors import NotFound, Unavailable
+from shared.messages.vault import ReadFile
 from shared.parts.cluster.settings import LedgerSettings
 from shared.parts.restores import Restored
 from shared.records.history_entries import Event
 from shared.records.ledger import moment_of
+from tests.worlds.core.term_parts import term_parts
 from tests.worlds.core.world import BORN
 from tests.worlds.features.ledger_world import HOUR, LedgerWorld, Replica, at, day
+from tests.worlds.features.own_backups import OwnBackups
 
 
 @pytest.fixture
@@ -234,3 +238,30 @@ async def test_a_refused_command_leaves_nothing_in_the_note(world):
     transaction.rollback(savepoint)
 
     assert not transaction.prepare(world.state.last_seq)
+
+
+async def test_each_day_reaches_a_target_once_and_none_is_passed_over(world):
+    backups = OwnBackups()
+    await backups.plan("used")
+    term = term_parts(state=backups.world.state, vaults=backups.vault)
+
+    def lacks(request):
+        is_missing = isinstance(request, ReadFile) and request.kind not in backups.kinds()
+        return NotFound(request.name) if is_missing else None
+
+    backups.vault.refuses = lacks
+
+    async def sent_by(replica):
+        await BackUpLedger(term, replica.ledger).reconcile()
+        return [(request.name, request.data) for request in backups.sent()]
+
+    for name in "bc":
+        world.lose_disk(name)
+    world.b.files.files[day(2)] = world.a.files.files[day(2)]
+    world.a.answers = False
+    assert await sent_by(world.b) == []
+
+    world.a.answers = True
+    days = [(f"{closed}.ledger", data) for closed, data in world.a.files.files.items()]
+    assert await sent_by(world.b) == days
+    assert await sent_by(world.a) == days
