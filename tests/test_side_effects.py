@@ -113,7 +113,7 @@ DATES = {
     "controlplane/cli/core/terminal.py",
 }
 # Giving way between bounded pieces of work is fine; waiting by turning round and round is not.
-TURNS_IN_A_LOOP = {"agent/relay/listener.py": "it gives way after each connection that it refuses"}
+TURNS_IN_A_LOOP = {"agent/relay/listener.py": "it gives way after each connection of a flood"}
 PURE_IMPORTS = {
     "__future__",
     "collections",

@@ -1,8 +1,9 @@
 """Admits relay tokens on the destination, and passes connections on to relay processes.
 
-The agent itself reads no byte of a connection: each goes to a process of its own
-(``agent.relay.serve``). An admitted, unused token exists in this process only, as a hash; a used
-one is a file that records the process, for later agents.
+The agent itself parses no byte of a connection: each goes to a process of its own
+(``agent.relay.serve``). While all places are taken, it only searches a connection's first bytes for
+the name of a token. An admitted, unused token exists in this process only, as a hash; a used one is
+a file that records the process, for later agents.
 """
 
 from __future__ import annotations
@@ -21,14 +22,14 @@ from agent.relay.orders import Admitted, OfferedFiles, ServeOrder, encode
 from agent.relay.settings import RelaySettings, checked
 from agent.relay.spawn import RelaySpawner, SpareProcess, kill
 from shared.errors import Overloaded, StateConflict
-from shared.relay.credentials import TOKEN_BYTES, Peer
+from shared.relay.credentials import TOKEN_BYTES, Peer, server_name
 from shared.runtime.tracing import log_fields
 
 log = logging.getLogger(__name__)
 
 SERVE_MODULE = "agent.relay.serve"
 # A node receives a few VMs at once. The other places are for strangers, which leave within the time
-# for greetings; each process takes some 8 MB of its own.
+# for greetings; each process takes some 8 MB of its own. Each admitted token has one more place.
 PROCESSES_MAX = 16
 # One address gets only so many places for connections that may be a stranger's, or one for each
 # admitted token.
@@ -39,8 +40,10 @@ ADMITTED_MAX = 64
 REFUSED_PAUSE_S = 1.0
 # Accepting fails when file descriptors run out; they become free when a process ends.
 ACCEPT_PAUSE_S = 1.0
-# This many connections may wait while all places are taken.
-BACKLOG = PROCESSES_MAX
+# This many connections may wait while all places are taken; a further one displaces the oldest.
+WAITING_MAX = 128
+# The server's name is near the start of a TLS ClientHello.
+HELLO_BYTES_MAX = 4096
 
 
 class RelayListener:
@@ -50,7 +53,9 @@ class RelayListener:
         self._settings = settings
         self._spawner = spawner
         self._admitted: dict[str, Admitted] = {}
-        self._places = asyncio.Semaphore(PROCESSES_MAX)
+        self._places: set[object] = set()
+        # The addresses of connections that have no place yet, oldest first.
+        self._waiting: dict[socket.socket, str] = {}
         # The addresses of connections that have a place, and are too young to be surely admitted.
         self._unproven: dict[object, str] = {}
         self._listening: socket.socket | None = None
@@ -64,7 +69,7 @@ class RelayListener:
         self._listening = socket.create_server(
             (host, port),
             family=socket.AF_INET6 if is_ipv6 else socket.AF_INET,
-            backlog=BACKLOG,
+            backlog=WAITING_MAX,
             dualstack_ipv6=is_ipv6,
         )
         self._listening.setblocking(False)
@@ -75,19 +80,23 @@ class RelayListener:
         """Pass connections on to processes, until cancelled."""
         assert self._listening is not None, "start was called"
         loop = asyncio.get_running_loop()
-        while True:
-            await self._places.acquire()
-            try:
-                connection, address = await loop.sock_accept(self._listening)
-                with connection:
-                    if self._has_its_share(address[0]):
-                        self._places.release()
-                        await asyncio.sleep(0)  # neither call above waits during a flood
-                    else:
-                        self._hand_over(connection, address[0])
-            except OSError as error:
-                log.warning("cannot accept a relay connection", extra={"reason": str(error)})
-                loop.call_later(ACCEPT_PAUSE_S, self._places.release)
+        try:
+            while True:
+                try:
+                    connection, address = await loop.sock_accept(self._listening)
+                except OSError as error:
+                    log.warning("cannot accept a relay connection", extra={"reason": str(error)})
+                    await asyncio.sleep(ACCEPT_PAUSE_S)
+                    continue
+                if len(self._waiting) >= WAITING_MAX:
+                    self._drop(next(iter(self._waiting)))
+                self._waiting[connection] = address[0]
+                loop.add_reader(connection, self._serve_if_expected, connection)
+                self._serve_waiting()
+                await asyncio.sleep(0)  # accepting does not wait during a flood
+        finally:
+            for connection in list(self._waiting):
+                self._drop(connection)
 
     def stop(self) -> None:
         """Stop listening; do nothing if it never listened."""
@@ -142,8 +151,43 @@ class RelayListener:
         held = sum(each == address for each in self._unproven.values())
         return held >= max(UNPROVEN_MAX, len(self._admitted))
 
-    def _hand_over(self, connection: socket.socket, address: str) -> None:
-        place = object()
+    def _serve_waiting(self) -> None:
+        while self._waiting and len(self._places) < PROCESSES_MAX:
+            connection, address = next(iter(self._waiting.items()))
+            if self._has_its_share(address):
+                self._drop(connection)
+            else:
+                self._serve(connection, object())
+
+    def _serve_if_expected(self, connection: socket.socket) -> None:
+        """Give a waiting connection the place of the token that its first bytes name, if any."""
+        asyncio.get_running_loop().remove_reader(connection)
+        try:
+            hello = connection.recv(HELLO_BYTES_MAX, socket.MSG_PEEK)
+        except OSError:
+            hello = b""
+        names = (server_name(admitted.digest).encode() for admitted in self._admitted.values())
+        if not hello:
+            self._drop(connection)
+        elif named := [name for name in names if name in hello and name not in self._places]:
+            self._serve(connection, named[0])
+
+    def _serve(self, connection: socket.socket, place: object) -> None:
+        self._places.add(place)
+        try:
+            self._hand_over(connection, self._waiting[connection], place)
+        except OSError as error:
+            log.warning("cannot accept a relay connection", extra={"reason": str(error)})
+            asyncio.get_running_loop().call_later(ACCEPT_PAUSE_S, self._free, place)
+        finally:
+            self._drop(connection)
+
+    def _drop(self, connection: socket.socket) -> None:
+        del self._waiting[connection]
+        asyncio.get_running_loop().remove_reader(connection)
+        connection.close()
+
+    def _hand_over(self, connection: socket.socket, address: str, place: object) -> None:
         self._unproven[place] = address
         # By then, a process has ended unless its peer had a token.
         proven_s = 2 * self._settings.greeting_limit_s + REFUSED_PAUSE_S
@@ -178,4 +222,5 @@ class RelayListener:
 
     def _free(self, place: object) -> None:
         self._unproven.pop(place, None)
-        self._places.release()
+        self._places.remove(place)
+        self._serve_waiting()

@@ -21,6 +21,7 @@ from agent.relay.files import claim, own_key, used_file
 from agent.relay.orders import Admitted, ServeOrder, serve_order
 from agent.relay.process import CONNECTION_FD, begin, log, set_up_log
 from shared.relay import link as relay_link
+from shared.relay.credentials import server_name
 from shared.relay.pump import Pump
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -43,7 +44,7 @@ class _Trust:
         self, link: ssl.SSLSocket | ssl.SSLObject, name: str | None, _: object
     ) -> int | None:
         for admitted in self._order.admitted:
-            if admitted.ca and name == relay_link.server_name(admitted.digest):
+            if admitted.ca and name == server_name(admitted.digest):
                 try:
                     link.context = relay_link.server_context(self._order.tls, admitted.ca)
                 except OSError:

@@ -44,3 +44,8 @@ def identity_in(certificate: Mapping[str, Any]) -> str:
     if len(ours) != 1:
         raise PermissionError(f"the certificate has {len(ours)} NovaCron identities instead of one")
     return ours[0]
+
+
+def server_name(digest: str) -> str:
+    """Return the name that a caller asks for, given its token's SHA-256."""
+    return f"copy-{digest[:32]}"

@@ -3,8 +3,9 @@
 TLS 1.3 only, with certificates of the cluster's CA on both ends. Host names are not checked: a
 peer's certificate must contain the one expected identity. After the handshake the caller sends a
 magic word and the token, and the callee one byte once its own side is open; it closes to refuse.
-A caller from another cluster names its token's digest as the server's name, so that the callee
-trusts that token's CA alone. In one trust store, a CA could shadow another of the same name.
+The caller names its token's digest as the server's name. So a busy callee can tell it from
+strangers, and trusts only that token's CA for a caller from another cluster: in one trust store, a
+CA could shadow another of the same name.
 All faults are raised as OSError. Standard library only, since relay processes use it.
 """
 
@@ -15,7 +16,13 @@ import socket
 import ssl
 import time
 
-from shared.relay.credentials import GREETING_LIMIT_S, TOKEN_BYTES, TlsFiles, identity_in
+from shared.relay.credentials import (
+    GREETING_LIMIT_S,
+    TOKEN_BYTES,
+    TlsFiles,
+    identity_in,
+    server_name,
+)
 from shared.transport import client_tls
 
 MAGIC = b"nvr1"
@@ -63,7 +70,7 @@ def call(
     context = client_context(files, other_ca)
     if agents_ca:
         context.load_verify_locations(cadata=agents_ca.decode("ascii"))
-    name = server_name(hashlib.sha256(token).hexdigest()) if other_ca else None
+    name = server_name(hashlib.sha256(token).hexdigest())
     connection = socket.create_connection(address, GREETING_LIMIT_S)
     link = _shake_hands(context, connection, deadline_s, name)
     try:
@@ -105,11 +112,6 @@ def identity(link: ssl.SSLSocket | ssl.SSLObject) -> str:
     Raises PermissionError unless there is exactly one.
     """
     return identity_in(link.getpeercert() or {})
-
-
-def server_name(digest: str) -> str:
-    """Return the name that a caller from another cluster asks for, given its token's SHA-256."""
-    return f"copy-{digest[:32]}"
 
 
 def _with_files(context: ssl.SSLContext, files: TlsFiles) -> ssl.SSLContext:

@@ -6,6 +6,7 @@ The peers here speak TLS by themselves, so that they can be wrong in ways that o
 from __future__ import annotations
 
 import asyncio
+import hashlib
 import logging
 import os
 import signal
@@ -27,7 +28,7 @@ from agent.relay.files import ProcessKey, claim, holder, key_of, lives, used_fil
 from agent.relay.node import NodeRelays, own_identity
 from shared.errors import ConfigInvalid, Overloaded, StateConflict
 from shared.relay import link as relay_link
-from shared.relay.credentials import SCHEME, TlsFiles
+from shared.relay.credentials import SCHEME, TlsFiles, server_name
 from shared.transport import tls
 from shared.transport.tls import Identity, ProcessRole
 from tests.worlds.agent.relay_world import (
@@ -219,6 +220,35 @@ async def test_one_address_cannot_take_all_places(
 
         first.close()
         second.close()
+        await world.until_none_is_left()
+
+
+async def test_idle_connections_from_several_addresses_delay_no_expected_node(
+    world: RelayWorld, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(relay_listener, "PROCESSES_MAX", 1)
+    monkeypatch.setattr(relay_listener, "WAITING_MAX", 2)
+    relays = world.relays(world.settings(DESTINATION, greeting_limit_s=600.0))
+    async with serving(relays) as world.port:
+        token = await relays.admit(NAME, SOURCE)
+        idle = [
+            await asyncio.open_connection("127.0.0.1", world.port, local_addr=(f"127.0.0.{n}", 0))
+            for n in range(2, 6)
+        ]
+        idle[-1][1].write(server_name(WRONG).encode())
+        assert await asyncio.wait_for(the_rest(idle[1][0]), WAIT_LIMIT_S) == b""
+
+        uri = await world.relays(world.settings(SOURCE)).open(NAME, world.target, token)
+        async with connected(uri) as (reader, writer):
+            assert await exchange(reader, writer, b"x") == b"x"
+            # The place of a token is given only once.
+            digest = hashlib.sha256(bytes.fromhex(token)).hexdigest()
+            idle.append(await asyncio.open_connection("127.0.0.1", world.port))
+            idle[-1][1].write(server_name(digest).encode())
+            await asyncio.sleep(0.2)
+            assert len(relays.spawner._children) == 2
+        for _, writer in idle:
+            writer.close()
         await world.until_none_is_left()
 
 
