@@ -20,12 +20,13 @@ from shared.records.admission import Admission
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, User
+from shared.records.peering.peers import Peer
 from shared.records.sign_on import IdentityProvider
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import cell_of_id
 
 Items = Sequence[tuple[str, bytes]]
-_Access = ApiKey | User | ServiceAccount | IdentityProvider
+_Access = ApiKey | User | ServiceAccount | IdentityProvider | Peer
 _ByObject = dict[str, list[AuditRecord]]
 
 _KINDS: dict[type[Record], str] = {
@@ -33,19 +34,23 @@ _KINDS: dict[type[Record], str] = {
     User: "user",
     ServiceAccount: "service_account",
     IdentityProvider: "identity_provider",
+    Peer: "peer",
 }
-_REVOKED = "node.revoked"
-_OF_NODES = (_REVOKED, "node.admitted", "node.waits_for_approval")
+_REMOVED = ("node.removed", "node.remove_lost")
+_REVOKED = ("node.revoked", *_REMOVED)
+_OF_NODES = (*_REVOKED, "node.admitted", "node.waits_for_approval")
 # Logins and reads, which nobody repeats.
 _NO_CHANGES = ("session.", "login_link.", "backup.list_files", "backup.download_files")
 # An audit record has a long value only as the beginning of a text.
 _CUT = "its audit record is abridged"
 # The audit log has no serial numbers, so the old certificate cannot be told from the new one.
 _JOINED_AGAIN = "it was revoked and has joined again: its old certificate may be valid again"
-_DOUBTS = {
-    "user.set_password": "the old password is valid again",
-    "user.begin_second_factor": "the new second factor is lost",
-}
+_NODE_REMOVED = "it was removed: if it is listed, confirm it off and remove it again"
+_PEER_REMOVED = "it was removed: remove it again"
+_PEER_RENEWED = "its credential was replaced: link it with a new token"
+_NO_PASSWORD = "the old password is deleted: set a new one if it is needed"
+_FACTOR_LOST = "the new second factor is lost: reset it, and set it up again"
+_DISABLED = "the user is disabled, or the directory's password alone would log in"
 
 
 class LaterChanges:
@@ -84,20 +89,23 @@ class LaterChanges:
                     self._undone.setdefault(record.seq, restore.seq)
 
     def in_effect(self) -> tuple[_ByObject, _ByObject]:
-        """Return the records of accounts, and those of nodes, that no restore has undone."""
-        accounts: _ByObject = {}
+        """Return the records that no restore has undone: by id, and those of nodes by name."""
+        by_id: _ByObject = {}
         nodes: _ByObject = {}
         for record in self._of_access:
-            if record.seq not in self._undone:
-                by_object = nodes if record.action in _OF_NODES else accounts
-                by_object.setdefault(record.object, []).append(record)
-        return accounts, nodes
+            if record.seq in self._undone:
+                continue
+            if record.action not in _OF_NODES:
+                by_id.setdefault(record.object, []).append(record)
+            elif name := record.name if record.action in _REMOVED else record.object:
+                nodes.setdefault(name, []).append(record)
+        return by_id, nodes
 
 
 class Revocations(Struct, frozen=True):
     """A backup's ``items`` without the access that was ``revoked``, which is listed in words.
 
-    ``unclear`` names what has changed in a way that the audit log does not show.
+    ``unclear`` names what the audit log cannot bring up to date, so that a person has to.
     """
 
     items: Items
@@ -113,39 +121,48 @@ def last_seq(items: Items) -> int:
 
 def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
     result, revoked, unclear = dict(items), list[str](), list[str]()
-    accounts, nodes = later.in_effect()
-    for key, record in _access_records(items):
-        word, audited = _KINDS[type(record)], accounts.get(record.id, ())
+    by_id, nodes = later.in_effect()
+    records = dict(_access_records(items))
+    providers = (record for record in records.values() if isinstance(record, IdentityProvider))
+    directories = {provider.id for provider in providers if provider.directory}
+    for key, record in records.items():
+        word, audited = _KINDS[type(record)], by_id.get(record.id, ())
         name = f"{word.replace('_', ' ')} {record.name or record.id}"
-        if any(entry.action == f"{word}.delete" for entry in audited):
+        reduced, doubts = record, set[str]()
+        if isinstance(record, Peer):
+            reduced = _reduced_peer(record, audited, doubts)
+        elif _has(audited, f"{word}.delete"):
             del result[key]
             revoked.append(name)
             continue
-        doubts = {_DOUBTS[entry.action] for entry in audited if entry.action in _DOUBTS}
-        reduced = record
-        if isinstance(record, IdentityProvider):
+        elif isinstance(record, IdentityProvider):
             reduced = _reduced_provider(record, audited, doubts)
         elif isinstance(record, Account):
             reduced = _reduced_account(record, audited, doubts)
+        if isinstance(reduced, User):
+            reduced = _without_old_credentials(reduced, audited, directories, doubts)
         if reduced != record:
             result[key] = pack(reduced)
             revoked.append(f"rights of {name}")
-        unclear += (f"{name} ({doubt})" for doubt in sorted(doubts))
+        if doubts:
+            unclear.append(f"{name} ({'; '.join(sorted(doubts))})")
     for node, entries in nodes.items():
         at = entries[-1].at
         admission = Admission(id=node, address="", approved=False, created_at=at, revoked_at=at)
-        if entries[-1].action == _REVOKED:
+        if entries[-1].action in _REVOKED:
             key = keys.record_key(admission)
             enrolment = unpack(result[key], Admission).enrolment if key in result else 0
             result[key] = pack(replace(admission, enrolment=enrolment))
             revoked.append(f"node {node}")
-        elif any(entry.action == _REVOKED for entry in entries):
+            if entries[-1].action in _REMOVED:
+                unclear.append(f"node {node} ({_NODE_REMOVED})")
+        elif _has(entries, *_REVOKED):
             unclear.append(f"node {node} ({_JOINED_AGAIN})")
     return Revocations(list(result.items()), tuple(revoked), tuple(unclear))
 
 
 def _access_records(items: Items) -> Iterator[tuple[str, _Access]]:
-    """Yield keys, accounts and providers, without copies of a hub's, which it sends again."""
+    """Yield the records that give access, without copies of a hub's, which it sends again."""
     for key, value in items:
         try:
             if not keys.holds_record(key) or keys.record_kind(key) not in _KINDS:
@@ -155,6 +172,10 @@ def _access_records(items: Items) -> Iterator[tuple[str, _Access]]:
             continue  # The restore leaves it out, and says so.
         if isinstance(record, _Access) and not getattr(record, "hub_id", ""):
             yield key, record
+
+
+def _has(audited: Iterable[AuditRecord], *actions: str) -> bool:
+    return any(entry.action in actions for entry in audited)
 
 
 def _values(audited: Iterable[AuditRecord], field: str) -> list[tuple[object, object]]:
@@ -190,6 +211,48 @@ def _reduced_account(
         kept = (trust for trust in account.trusts if trust.id not in str(removed))
         account = replace(account, trusts=tuple(kept))
     return account
+
+
+def _without_old_credentials(
+    user: User, audited: Sequence[AuditRecord], directories: set[str], doubts: set[str]
+) -> User:
+    """Return a user who cannot log in with a replaced password, or without a newer second factor.
+
+    The audit log has no secrets, so the new ones cannot be restored.
+    """
+    begin, end = "user.begin_second_factor", "user.end_second_factor"
+    of_factor = [entry.action for entry in audited if entry.action in (begin, end)]
+    lacks_factor = of_factor[-1:] == [begin]
+    if user.password and (lacks_factor or _values(audited, "password")):
+        user = replace(user, password="")
+        doubts.add(_NO_PASSWORD)
+    if lacks_factor:
+        doubts.add(_FACTOR_LOST)
+        if any(login.provider in directories for login in user.logins):
+            user = replace(user, disabled=True)
+            doubts.add(_DISABLED)
+    return user
+
+
+def _reduced_peer(peer: Peer, audited: Sequence[AuditRecord], doubts: set[str]) -> Peer:
+    """Return a peer with what it may still pull.
+
+    A removed one stays, as if it were unreachable: VMs of the backup may be held for it.
+    """
+    grant, is_removed = peer.grant, _has(audited, "peer.delete")
+    if is_removed:
+        doubts.add(_PEER_REMOVED)
+    if grant is None:
+        return peer
+    if is_removed or _values(audited, "grant.sha256"):
+        doubts.add(_PEER_REMOVED if is_removed else _PEER_RENEWED)
+        return replace(peer, grant=replace(grant, sha256=""))
+    for _, after in _values(audited, "grant.tenants")[-1:]:
+        if isinstance(after, list):
+            grant = replace(grant, tenants=tuple(kept for kept in grant.tenants if kept in after))
+        else:
+            doubts.add(_CUT)
+    return replace(peer, grant=grant)
 
 
 def _reduced_provider(

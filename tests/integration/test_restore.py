@@ -18,6 +18,7 @@ from shared.model import NodeState, VmPhase
 from tests.integration.replica_api import BASE, until
 from tests.integration.simulated_agent import WitnessNode
 from tests.integration.world import SHORT_LEASE, World, new_world
+from tests.worlds.api.logins import PASSWORD
 from tests.worlds.integration.restore import Ran, another_etcd, novacron, restore
 
 pytestmark = pytest.mark.etcd
@@ -44,12 +45,16 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
             await world.api.done(await world.api.create(name, disks=DISK))
         backup = tmp_path / "cell.backup"
         stolen = await service_key(world)
+        await world.api.send("POST", f"{BASE}/users", {"name": "ada", "password": PASSWORD})
+        assert await logs_in(world, PASSWORD)
 
         taken = await novacron(world, "cluster", "backup", str(backup))
         assert (taken.code, taken.out) == (0, f"{backup}\n"), taken
         assert "not included" in taken.errors
         assert stat.S_IMODE(backup.stat().st_mode) == 0o600
 
+        password = {"password": PASSWORD * 2}
+        await world.api.send("POST", f"{BASE}/users/ada/actions/set-password", password)
         await world.api.done(await world.api.delete("goes", purge=True))
         new = await world.api.done(await world.api.create("new", disks=DISK))
         assert (await novacron(world, "vm", "ls", token=stolen["token"])).code == 0
@@ -64,6 +69,7 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         first = await restore(world, backup, "--yes")
         assert "revoked again: api key stolen" in first.errors
         assert "vm.delete (1)" in first.errors
+        assert "user ada (the old password is deleted" in first.errors
         assert first.code == 0, first
         assert "no VM is started, placed or moved until" in first.errors
         done = await restored_once_more(world, backup)
@@ -84,6 +90,9 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         status = await novacron(world, "cluster", "status")
         assert "1 VM is without a record" in status.out
         assert (await novacron(world, "vm", "ls", token=stolen["token"])).code == Exit.AUTH
+        assert not await logs_in(world, PASSWORD)
+        await world.api.send("POST", f"{BASE}/users/ada/actions/set-password", password)
+        assert await logs_in(world, PASSWORD * 2)
         await history_goes_on(world)
         await world.api.done(await world.api.create("later", disks=DISK))
 
@@ -106,6 +115,11 @@ async def test_an_undo_of_revocations_outlasts_the_next_restore(tmp_path: Path) 
         plan = (await restore(world, backup)).errors
         assert "api_key.delete (1)" in plan
         assert "revoked again" not in plan
+
+
+async def logs_in(world: World, password: str) -> bool:
+    login = {"user": "ada", "password": password}
+    return (await world.api.send("POST", f"{BASE}/sessions", login)).is_success
 
 
 async def until_copied(world: World, action: str) -> None:

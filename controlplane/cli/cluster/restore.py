@@ -41,7 +41,7 @@ NAMES_SHOWN_MAX = 20
 @click.option(
     "--undo-revocations",
     is_flag=True,
-    help="Bring back the keys, accounts, roles and nodes that were revoked since the backup.",
+    help="Bring back all access that was revoked since the backup, such as keys and passwords.",
 )
 @yes_option
 @pass_invocation

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
 from typing import Any
 
 import pytest
@@ -10,18 +11,34 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.revocations import LaterChanges, Revocations, repeat_revocations
 from controlplane.commands.identity.accounts import ChangeAccount, DeleteAccount, SetRole
 from controlplane.commands.identity.api_keys import DeleteApiKey
-from controlplane.commands.node.admission import RevokeNode
+from controlplane.commands.identity.logins import SetPassword
+from controlplane.commands.identity.second_factor import (
+    BeginSecondFactor,
+    ConfirmSecondFactor,
+    EndSecondFactor,
+)
+from controlplane.commands.node.admission import RevokeNode, refusal_of
+from controlplane.commands.node.lost_nodes import RemoveLostNode
+from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.transaction import Transaction
+from controlplane.features.peers.commands.links import (
+    ChangePeer,
+    CreatePeerToken,
+    RemovePeer,
+    UsePeerToken,
+)
 from controlplane.features.sign_on.commands.programs import EndTrusts
 from controlplane.features.sign_on.commands.providers import DeleteProvider, SetGroupRole
 from controlplane.store import keys
-from shared.model import Record
+from shared.model import NodeState, Record
 from shared.parts.audit import ChainEnd
+from shared.parts.node_power import as_off
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
-from shared.records.identity import ApiKey, Role, ServiceAccount, Trust, User
-from shared.records.sign_on import GroupRole, IdentityProvider
+from shared.records.identity import ApiKey, ProviderLogin, Role, ServiceAccount, Totp, Trust, User
+from shared.records.peering.peers import Peer, PeerGrant, PeerToken
+from shared.records.sign_on import Directory, GroupRole, IdentityProvider
 from shared.runtime.codec import pack, unpack
 from tests.worlds.core.restoration import EPOCH, history_of, made
 from tests.worlds.core.tables import NOW, a_cluster, a_node, world_of
@@ -103,6 +120,89 @@ def test_access_is_the_lesser_of_the_backups_and_the_last_audited_one(
     expected = {record.id: record for record in BACKUP} | changed
     assert records_of(result) == {key: record for key, record in expected.items() if record}
     assert (len(result.revoked), result.unclear) == (len(changed), ())
+
+
+OLD_FACTOR = Totp(secret=b"old", key_id="key", confirmed=True)
+NEW_PASSWORD = SetPassword(user_id=ADA.id, password="new", by=USER)
+END_FACTOR = EndSecondFactor(user_id=ADA.id, by=USER)
+NEW_FACTOR = (
+    BeginSecondFactor(user_id=ADA.id, totp=Totp(secret=b"new", key_id="key"), by=USER),
+    ConfirmSecondFactor(user_id=ADA.id, secret=b"new", step=1, recovery=(), by=USER),
+)
+LDAP = IdentityProvider(id="ldap", name="ldap", directory=Directory(urls=(), base="o=x"), **TIMES)
+AT_LDAP = {"logins": (ProviderLogin(provider=LDAP.id, subject="ada"),)}
+AT_SSO = {"logins": (ProviderLogin(provider=SSO.id, subject="ada"),)}
+
+
+@pytest.mark.parametrize(
+    ("has", "commands", "changed"),
+    [
+        ({}, [NEW_PASSWORD], {"password": ""}),
+        ({"password": ""}, [NEW_PASSWORD], {}),
+        (AT_LDAP, [NEW_PASSWORD], {"password": ""}),
+        ({}, NEW_FACTOR, {"password": ""}),
+        ({}, NEW_FACTOR[:1], {}),
+        ({}, [*NEW_FACTOR, END_FACTOR], {}),
+        ({"totp": OLD_FACTOR}, [END_FACTOR], {}),
+        ({"totp": OLD_FACTOR}, [END_FACTOR, *NEW_FACTOR], {"password": ""}),
+        (AT_SSO, NEW_FACTOR, {"password": ""}),
+        (AT_LDAP | {"password": ""}, NEW_FACTOR, {"disabled": True}),
+    ],
+)
+def test_nobody_logs_in_with_a_replaced_password_or_without_a_newer_second_factor(
+    has: dict[str, Any], commands: list[Any], changed: dict[str, Any]
+) -> None:
+    ada = replace(ADA, **{"password": "old"} | has)
+    result = restored((ada, SSO, LDAP), audited((ada, SSO, LDAP), *commands))
+
+    assert records_of(result)[ADA.id] == replace(ada, **changed)
+    assert len(result.revoked) == len(result.unclear) == len(changed)
+
+
+GRANT = PeerGrant(tenants=("shop", "web"), cell="rome00", sha256="old")
+ROME = Peer(id="peer-1", name="rome", grant=GRANT, **TIMES)
+TOKEN = PeerToken(sha256="token", tenants=GRANT.tenants, expires_at=NOW + timedelta(days=999))
+NEW_TOKEN = CreatePeerToken(name=ROME.name, token=TOKEN, by=USER)
+USE_TOKEN = UsePeerToken(token=TOKEN.sha256, cell=GRANT.cell, credential="new", by=USER)
+
+
+def tenants(*ids: str) -> ChangePeer:
+    return ChangePeer(peer_id=ROME.id, tenants=ids, by=USER)
+
+
+@pytest.mark.parametrize(
+    ("commands", "credential", "allowed", "remedy"),
+    [
+        ([RemovePeer(peer_id=ROME.id, by=USER)], "", GRANT.tenants, "remove it again"),
+        ([NEW_TOKEN], "old", GRANT.tenants, ""),
+        ([NEW_TOKEN, USE_TOKEN], "", GRANT.tenants, "new token"),
+        ([tenants("web", "other")], "old", ("web",), ""),
+        ([tenants("web"), tenants("web", "shop")], "old", GRANT.tenants, ""),
+        ([tenants("x" * 200)], "old", GRANT.tenants, "abridged"),
+    ],
+)
+def test_a_peer_pulls_no_more_than_it_last_could(
+    commands: list[Any], credential: str, allowed: tuple[str, ...], remedy: str
+) -> None:
+    result = restored((ROME,), audited((ROME,), *commands))
+
+    grant = replace(GRANT, sha256=credential, tenants=allowed)
+    assert records_of(result) == {ROME.id: replace(ROME, grant=grant)}
+    assert [remedy in doubt for doubt in result.unclear] == [True] * bool(remedy)
+
+
+@pytest.mark.parametrize("removal", [RemoveNode, RemoveLostNode])
+def test_a_removed_node_stays_revoked_unless_it_has_joined_again(removal: Any) -> None:
+    node = a_node("n2", boot_id=as_off("boot-1"), state=NodeState.SILENT)
+    node = replace(node, id=world_of().ids.new("node"))
+    (removed,) = audited((node,), removal(node_id=node.id, by=USER))
+    result = restored((), [removed])
+
+    assert refusal_of(records_of(result)[node.name], "any serial")
+    assert "confirm it off" in result.unclear[0]
+    again = restored((), [removed, replace(removed, action="node.admitted", object=node.name)])
+    assert again.items == []
+    assert "has joined again" in again.unclear[0]
 
 
 def test_a_refused_request_revokes_nothing() -> None:
