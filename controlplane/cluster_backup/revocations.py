@@ -16,17 +16,19 @@ from controlplane.cluster_backup.restoration import ACTION, UNDONE_AFTER
 from controlplane.store import keys
 from shared.errors import RecordUnreadable
 from shared.model import Record
+from shared.parts.firewall import FirewallRule, parse_rule
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
-from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, User
+from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, Tenant, User
+from shared.records.network.security_groups import CHANGED_RULES, SecurityGroup
 from shared.records.peering.peers import Peer
 from shared.records.sign_on import IdentityProvider
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import cell_of_id
 
 Items = Sequence[tuple[str, bytes]]
-_Access = ApiKey | User | ServiceAccount | IdentityProvider | Peer
+_Access = ApiKey | User | ServiceAccount | IdentityProvider | Peer | SecurityGroup
 _ByObject = dict[str, list[AuditRecord]]
 
 _KINDS: dict[type[Record], str] = {
@@ -35,6 +37,7 @@ _KINDS: dict[type[Record], str] = {
     ServiceAccount: "service_account",
     IdentityProvider: "identity_provider",
     Peer: "peer",
+    SecurityGroup: "security_group",
 }
 _REMOVED = ("node.removed", "node.remove_lost")
 _REVOKED = ("node.revoked", *_REMOVED)
@@ -46,7 +49,8 @@ _CUT = "its audit record is abridged"
 # The audit log has no serial numbers, so the old certificate cannot be told from the new one.
 _JOINED_AGAIN = "it was revoked and has joined again: its old certificate may be valid again"
 _NODE_REMOVED = "it was removed: if it is listed, confirm it off and remove it again"
-_PEER_REMOVED = "it was removed: remove it again"
+_REMOVE_AGAIN = "it was removed: remove it again"
+_RULES_LOST = "it lacks newer rules: add them again"
 _PEER_RENEWED = "its credential was replaced: link it with a new token"
 _NO_PASSWORD = "the old password is deleted: set a new one if it is needed"
 _FACTOR_LOST = "the new second factor is lost: reset it, and set it up again"
@@ -122,15 +126,31 @@ def last_seq(items: Items) -> int:
 def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
     result, revoked, unclear = dict(items), list[str](), list[str]()
     by_id, nodes = later.in_effect()
-    records = dict(_access_records(items))
+    records = {
+        key: record
+        for key, record in _records(items, *_KINDS)
+        # The hub sends its copies again.
+        if isinstance(record, _Access) and not getattr(record, "hub_id", "")
+    }
+    tenants = {
+        record.id: record.name
+        for _, record in _records(items, Tenant)
+        if isinstance(record, Tenant)
+    }
     providers = (record for record in records.values() if isinstance(record, IdentityProvider))
     directories = {provider.id for provider in providers if provider.directory}
     for key, record in records.items():
-        word, audited = _KINDS[type(record)], by_id.get(record.id, ())
+        word, audited = _KINDS[type(record)], by_id.get(record.id)
+        if not audited:
+            continue
         name = f"{word.replace('_', ' ')} {record.name or record.id}"
+        if isinstance(record, SecurityGroup):
+            name += f" of tenant {tenants.get(record.tenant, record.tenant)}"
         reduced, doubts = record, set[str]()
         if isinstance(record, Peer):
             reduced = _reduced_peer(record, audited, doubts)
+        elif isinstance(record, SecurityGroup):
+            reduced = _reduced_group(record, audited, doubts)
         elif _has(audited, f"{word}.delete"):
             del result[key]
             revoked.append(name)
@@ -143,7 +163,9 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             reduced = _without_old_credentials(reduced, audited, directories, doubts)
         if reduced != record:
             result[key] = pack(reduced)
-            revoked.append(f"rights of {name}")
+            revoked.append(
+                f"{'rules' if isinstance(record, SecurityGroup) else 'rights'} of {name}"
+            )
         if doubts:
             unclear.append(f"{name} ({'; '.join(sorted(doubts))})")
     for node, entries in nodes.items():
@@ -161,17 +183,13 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
     return Revocations(list(result.items()), tuple(revoked), tuple(unclear))
 
 
-def _access_records(items: Items) -> Iterator[tuple[str, _Access]]:
-    """Yield the records that give access, without copies of a hub's, which it sends again."""
+def _records(items: Items, *kinds: type[Record]) -> Iterator[tuple[str, Record]]:
     for key, value in items:
         try:
-            if not keys.holds_record(key) or keys.record_kind(key) not in _KINDS:
-                continue
-            record = unpack(value, keys.record_kind(key))
+            if keys.holds_record(key) and keys.record_kind(key) in kinds:
+                yield key, unpack(value, keys.record_kind(key))
         except RecordUnreadable:
             continue  # The restore leaves it out, and says so.
-        if isinstance(record, _Access) and not getattr(record, "hub_id", ""):
-            yield key, record
 
 
 def _has(audited: Iterable[AuditRecord], *actions: str) -> bool:
@@ -241,11 +259,11 @@ def _reduced_peer(peer: Peer, audited: Sequence[AuditRecord], doubts: set[str]) 
     """
     grant, is_removed = peer.grant, _has(audited, "peer.delete")
     if is_removed:
-        doubts.add(_PEER_REMOVED)
+        doubts.add(_REMOVE_AGAIN)
     if grant is None:
         return peer
     if is_removed or _values(audited, "grant.sha256"):
-        doubts.add(_PEER_REMOVED if is_removed else _PEER_RENEWED)
+        doubts.add(_REMOVE_AGAIN if is_removed else _PEER_RENEWED)
         return replace(peer, grant=replace(grant, sha256=""))
     for _, after in _values(audited, "grant.tenants")[-1:]:
         if isinstance(after, list):
@@ -253,6 +271,50 @@ def _reduced_peer(peer: Peer, audited: Sequence[AuditRecord], doubts: set[str]) 
         else:
             doubts.add(_CUT)
     return replace(peer, grant=grant)
+
+
+def _reduced_group(
+    group: SecurityGroup, audited: Sequence[AuditRecord], doubts: set[str]
+) -> SecurityGroup:
+    """Return a group without its closed ports. A deleted one stays: the backup's NICs need it."""
+    if _has(audited, "security_group.delete"):
+        doubts.add(_REMOVE_AGAIN)
+    return replace(
+        group,
+        inbound=_reduced_rules(group.inbound, "inbound", audited, doubts),
+        outbound=_reduced_rules(group.outbound, "outbound", audited, doubts),
+    )
+
+
+def _reduced_rules(
+    old: tuple[FirewallRule, ...], direction: str, audited: Sequence[AuditRecord], doubts: set[str]
+) -> tuple[FirewallRule, ...]:
+    """Return what both a backup's rules and the last audited ones allow."""
+    later, changes = list(old), _values(audited, direction + CHANGED_RULES)
+    if len(changes) != len(_values(audited, direction)):
+        doubts.add(_CUT)  # Release 0.7 has made a change.
+    for removed, added in changes:
+        assert isinstance(removed, list), "the texts of rules"
+        assert isinstance(added, list), "the texts of rules"
+        if not set(removed) <= set(map(str, later)):
+            later = _common(old, later)  # The change was made after an earlier restore.
+        later = [rule for rule in later if str(rule) not in removed]
+        later += map(parse_rule, added)
+    kept = _common(old, later)
+    if not all(_allow(kept, rule) for rule in later):
+        doubts.add(_RULES_LOST)
+    return tuple(kept)
+
+
+def _common(old: Sequence[FirewallRule], later: Sequence[FirewallRule]) -> list[FirewallRule]:
+    """Return the rules of each list that a rule of the other covers."""
+    kept = [rule for rule in old if _allow(later, rule)]
+    narrowed = (rule for rule in dict.fromkeys(later) if _allow(old, rule))
+    return kept + [rule for rule in narrowed if not _allow(kept, rule)]
+
+
+def _allow(rules: Iterable[FirewallRule], other: FirewallRule) -> bool:
+    return any(rule.covers(other) for rule in rules)
 
 
 def _reduced_provider(

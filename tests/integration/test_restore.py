@@ -47,12 +47,15 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         stolen = await service_key(world)
         await world.api.send("POST", f"{BASE}/users", {"name": "ada", "password": PASSWORD})
         assert await logs_in(world, PASSWORD)
+        web = {"name": "web", "allow": ["tcp:22", "tcp:80"]}
+        await world.api.send("POST", f"{BASE}/security-groups", web)
 
         taken = await novacron(world, "cluster", "backup", str(backup))
         assert (taken.code, taken.out) == (0, f"{backup}\n"), taken
         assert "not included" in taken.errors
         assert stat.S_IMODE(backup.stat().st_mode) == 0o600
 
+        await world.api.send("PATCH", f"{BASE}/security-groups/web", {"remove": ["tcp:22"]})
         password = {"password": PASSWORD * 2}
         await world.api.send("POST", f"{BASE}/users/ada/actions/set-password", password)
         await world.api.done(await world.api.delete("goes", purge=True))
@@ -90,6 +93,8 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         status = await novacron(world, "cluster", "status")
         assert "1 VM is without a record" in status.out
         assert (await novacron(world, "vm", "ls", token=stolen["token"])).code == Exit.AUTH
+        group = await world.api.send("GET", f"{BASE}/security-groups/web")
+        assert group.json()["allow"] == ["tcp:80"]
         assert not await logs_in(world, PASSWORD)
         await world.api.send("POST", f"{BASE}/users/ada/actions/set-password", password)
         assert await logs_in(world, PASSWORD * 2)

@@ -12,6 +12,7 @@ from controlplane.state.cluster_state import name_of
 from controlplane.state.record_kinds import RESOURCES
 from shared.errors import NameTaken
 from shared.model import Record
+from shared.parts.audit import FieldChange
 from shared.records.networks import Network
 
 _MOMENTS = ("created_at", "updated_at")
@@ -33,16 +34,22 @@ def make_named(transaction: Transaction, record: Record, by: Author) -> str:
     return made.id
 
 
-def change_named(transaction: Transaction, subject: str, record: Record, by: Author) -> str:
+def change_named(
+    transaction: Transaction,
+    subject: str,
+    record: Record,
+    by: Author,
+    changes: tuple[FieldChange, ...] = (),
+) -> str:
     """Put a record that has ``updated_at``, unless it is unchanged, and return its id.
 
-    ``subject`` begins the kinds of its event and audit record.
+    ``subject`` begins the kinds of its event and audit record; that also gets the ``changes``.
     """
     if record != transaction.find(type(record), record.id):
         moment = {"updated_at": transaction.now}
         transaction.put(replace(record, **moment))
         _, tenant, name = name_of(record)
-        transaction.audit(f"{subject}.change", record.id, by, tenant or None)
+        transaction.audit(f"{subject}.change", record.id, by, tenant or None, changes=changes)
         transaction.event(f"{subject}.changed", record.id, by, tenant=tenant or None, name=name)
     return record.id
 

@@ -22,9 +22,10 @@ from shared.derived.problems import named
 from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, InUse, NotFound, ValidationFailed
 from shared.model import DEFAULT_TENANT
+from shared.parts.audit import FieldChange
 from shared.parts.firewall import DEFAULT_GROUP, RULES_MAX, FirewallRule, IpProtocol
 from shared.records.identity import Tenant
-from shared.records.network.security_groups import SecurityGroup
+from shared.records.network.security_groups import CHANGED_RULES, SecurityGroup
 
 Rules = tuple[FirewallRule, ...]
 
@@ -106,7 +107,9 @@ class ChangeSecurityGroup(Struct, frozen=True, kw_only=True, tag="change_securit
         )
         if faults:
             raise ValidationFailed(faults)
-        change_named(transaction, "security_group", changed, self.by)
+        change_named(
+            transaction, "security_group", changed, self.by, tuple(_changed_rules(group, changed))
+        )
         _ensure_peers(transaction, changed, self.by)
         return group.id
 
@@ -154,6 +157,21 @@ def rule_faults(records: Records, group: SecurityGroup) -> Iterator[FieldError]:
             is_known = peer in ("", DEFAULT_GROUP, group.name)
             if not is_known and group_named(records, group.tenant, peer) is None:
                 yield FieldError(pointer, "not_found", unknown_group(peer))
+
+
+def _changed_rules(before: SecurityGroup, after: SecurityGroup) -> Iterator[FieldChange]:
+    """Yield the removed and added rules for a restore: the audited lists are cut after a few."""
+    for direction, old, new in (
+        ("inbound", before.inbound, after.inbound),
+        ("outbound", before.outbound, after.outbound),
+    ):
+        if old != new:
+            yield FieldChange(
+                object=before.id,
+                field=direction + CHANGED_RULES,
+                before=[str(rule) for rule in old if rule not in new],
+                after=[str(rule) for rule in new if rule not in old],
+            )
 
 
 def _check_protocols(transaction: Transaction, group: SecurityGroup) -> None:

@@ -7,6 +7,9 @@ from datetime import datetime
 from shared.model import Record
 from shared.parts.firewall import FirewallRule
 
+# Follows a direction in an audit record's field, which has all removed and added rules as texts.
+CHANGED_RULES = ".changed_rules"
+
 
 class SecurityGroup(Record, frozen=True, kw_only=True):
     """A NIC with groups passes the connections that any of their rules allows, and no others.

@@ -27,16 +27,32 @@ from controlplane.features.peers.commands.links import (
     RemovePeer,
     UsePeerToken,
 )
+from controlplane.features.security_groups.commands import (
+    ChangeSecurityGroup,
+    DeleteSecurityGroup,
+    RuleChange,
+)
 from controlplane.features.sign_on.commands.programs import EndTrusts
 from controlplane.features.sign_on.commands.providers import DeleteProvider, SetGroupRole
 from controlplane.store import keys
 from shared.model import NodeState, Record
 from shared.parts.audit import ChainEnd
+from shared.parts.firewall import FirewallRule, parse_rule
 from shared.parts.node_power import as_off
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
-from shared.records.identity import ApiKey, ProviderLogin, Role, ServiceAccount, Totp, Trust, User
+from shared.records.identity import (
+    ApiKey,
+    ProviderLogin,
+    Role,
+    ServiceAccount,
+    Tenant,
+    Totp,
+    Trust,
+    User,
+)
+from shared.records.network.security_groups import CHANGED_RULES, SecurityGroup
 from shared.records.peering.peers import Peer, PeerGrant, PeerToken
 from shared.records.sign_on import Directory, GroupRole, IdentityProvider
 from shared.runtime.codec import pack, unpack
@@ -203,6 +219,67 @@ def test_a_removed_node_stays_revoked_unless_it_has_joined_again(removal: Any) -
     again = restored((), [removed, replace(removed, action="node.admitted", object=node.name)])
     assert again.items == []
     assert "has joined again" in again.unclear[0]
+
+
+def rules(text: str) -> tuple[FirewallRule, ...]:
+    return tuple(map(parse_rule, text.split()))
+
+
+SHOP = Tenant(id="tenant-1", name="shop", **TIMES)
+WEB = SecurityGroup(id="group-1", name="web", tenant=SHOP.id, **TIMES)
+MANY = " ".join(f"tcp:{port}@10.0.0.0/8" for port in range(1, 50))
+
+
+def set_rules(direction: str, text: str) -> ChangeSecurityGroup:
+    change: dict[str, Any] = {direction: RuleChange(replaced=rules(text))}
+    return ChangeSecurityGroup(tenant=WEB.tenant, name=WEB.name, by=USER, **change)
+
+
+@pytest.mark.parametrize("direction", ["inbound", "outbound"])
+@pytest.mark.parametrize(
+    ("old", "later", "expected", "lacks_rules"),
+    [
+        ("tcp:22 tcp:80", ["tcp:80"], "tcp:80", False),
+        ("tcp:22 tcp:80", ["tcp:80", "tcp:80 tcp:22"], "tcp:22 tcp:80", False),
+        ("tcp:22", ["tcp:22 tcp:80", "tcp:22"], "tcp:22", False),
+        ("tcp:22", ["tcp:22 tcp:80"], "tcp:22", True),
+        ("tcp:22", ["tcp:22@10.0.0.0/8 tcp:22@web"], "tcp:22@10.0.0.0/8 tcp:22@web", False),
+        ("tcp:22@10.0.0.0/8", ["tcp:22"], "tcp:22@10.0.0.0/8", True),
+        ("tcp:22@10.0.0.0/8", ["tcp:22@fd00::/8"], "", True),
+        ("any", ["udp:53 ping"], "udp:53 ping", False),
+        pytest.param(f"{MANY} udp:53", ["udp:53"], "udp:53", False, id="many"),
+    ],
+)
+def test_a_security_group_allows_only_what_it_did_both_in_the_backup_and_last(
+    direction: str, old: str, later: list[str], expected: str, lacks_rules: bool
+) -> None:
+    backup = (SHOP, replace(WEB, **{direction: rules(old)}))
+    result = restored(backup, audited(backup, *(set_rules(direction, text) for text in later)))
+
+    assert records_of(result)[WEB.id] == replace(WEB, **{direction: rules(expected)})
+    assert result.revoked == ("rules of security group web of tenant shop",) * (old != expected)
+    assert ["lacks newer rules" in doubt for doubt in result.unclear] == [True] * lacks_rules
+
+
+def test_a_port_that_was_closed_after_a_restore_stays_closed_in_the_next() -> None:
+    backup = (SHOP, replace(WEB, inbound=rules("tcp:22@10.0.0.0/8 tcp:22@web")))
+    log = audited(backup, set_rules("inbound", "tcp:22"))
+    first = tuple(records_of(restored(backup, log)).values())
+    log += audited(first, set_rules("inbound", "tcp:22@web"))
+
+    assert records_of(restored(backup, log))[WEB.id].inbound == rules("tcp:22@web")
+
+
+def test_a_security_group_that_was_deleted_or_changed_by_release_0_7_stays_and_is_named() -> None:
+    backup = (SHOP, replace(WEB, inbound=rules("tcp:22")))
+    deletion = DeleteSecurityGroup(group_id=WEB.id, by=USER)
+    changed, deleted = audited(backup, set_rules("inbound", ""), deletion)
+    known = tuple(change for change in changed.changes if CHANGED_RULES not in change.field)
+
+    for entry, doubt in ((replace(changed, changes=known), "abridged"), (deleted, "was removed")):
+        result = restored(backup, [entry])
+        assert records_of(result)[WEB.id] == backup[1]
+        assert doubt in result.unclear[0]
 
 
 def test_a_refused_request_revokes_nothing() -> None:
