@@ -31,34 +31,70 @@
         key: novacron_{{ 'lost' if novacron_stop is unreachable else 'stopped' }}
       changed_when: false
 
+# The restore repeats the revocations in its machine's audit log, which a reinstalled machine lacks. A machine that
+# cannot count comes last, and a fault of the backup is left for the restore to report.
+- name: Choose the machine that has audited the most since the backup
+  hosts: novacron_stopped
+  gather_facts: false
+  ignore_errors: true
+  ignore_unreachable: true
+  tasks:
+    - name: Copy the backup to the machines
+      ansible.builtin.copy: &copy
+        src: "{{ novacron_backup }}"
+        dest: /run/novacron-restore.backup
+        owner: novacron
+        group: novacron
+        mode: "0400"
+
+    - name: Count the audit records that the backup lacks
+      ansible.builtin.command:
+        argv: "{{ novacron_restore_command + ['--count-audited'] }}"
+      vars: &command
+        # As the service's user, with the key that otherwise only its unit receives.
+        novacron_restore_command: [
+          systemd-run, --wait, --pipe, --quiet, --collect, --unit=novacron-controlplane-restore,
+          --property=User=novacron, --property=Group=novacron,
+          "--property=LoadCredential=etcd.key:/etc/novacron/tls/etcd.key", --,
+          /bin/sh, -c, 'NOVACRON_ETCD__TLS__KEY=$CREDENTIALS_DIRECTORY/etcd.key exec "$0" "$@"',
+          /opt/novacron/current/controlplane/bin/novacron, cluster, restore, /run/novacron-restore.backup]
+      changed_when: false
+      register: novacron_audited
+
+    - name: Remove the copies of the backup
+      ansible.builtin.file:
+        path: /run/novacron-restore.backup
+        state: absent
+
+    - name: Choose the first machine with the most records
+      ansible.builtin.group_by:
+        key: novacron_{{ 'restoring' if inventory_hostname == ansible_play_hosts[counts.index(counts | max)] else 'waiting' }}
+      vars:
+        counts: >-
+          {{ ansible_play_hosts | map('extract', hostvars, 'novacron_audited') | map(attribute='stdout', default='')
+          | map('int', -1) | list }}
+      changed_when: false
+      ignore_errors: false
+
 - name: Restore
-  hosts: novacron_stopped[0]
+  hosts: novacron_restoring
   gather_facts: false
   any_errors_fatal: true
   tasks:
     - name: Restore the backup
       block:
         - name: Copy the backup to the machine
-          ansible.builtin.copy:
-            src: "{{ novacron_backup }}"
-            dest: /run/novacron-restore.backup
-            owner: novacron
-            group: novacron
-            mode: "0400"
+          ansible.builtin.copy: *copy
 
-        # As the service's user, with the key that otherwise only its unit receives. A replica's registration
-        # expires 15 s after it stops; until then the restore is refused.
+        # A replica's registration expires 15 s after it stops; until then the restore is refused.
         - name: Load the backup into etcd
           ansible.builtin.command:
             argv: >-
-              {{ ['systemd-run', '--wait', '--pipe', '--quiet', '--collect', '--unit=novacron-controlplane-restore',
-              '--property=User=novacron', '--property=Group=novacron',
-              '--property=LoadCredential=etcd.key:/etc/novacron/tls/etcd.key', '--',
-              '/bin/sh', '-c', 'NOVACRON_ETCD__TLS__KEY=$CREDENTIALS_DIRECTORY/etcd.key exec "$0" "$@"',
-              '/opt/novacron/current/controlplane/bin/novacron', 'cluster', 'restore', '/run/novacron-restore.backup', '--yes']
+              {{ novacron_restore_command + ['--yes']
               + (['--replace'] if novacron_replace | default(false) | bool else [])
               + (['--undo-revocations'] if novacron_undo_revocations | default(false) | bool else [])
               + (['--also-await'] | product(novacron_also_await | default([])) | flatten) }}
+          vars: *command
           changed_when: true
           register: novacron_restored
           until: novacron_restored.rc == 0 or 'stop every replica first' not in novacron_restored.stderr

@@ -99,6 +99,35 @@ def restore(
         return asyncio.run(_Restore(asked, config, own, clock, rng).run(summary, faults, agree))
 
 
+def count_audited(asked: RestoreRequest, environ: Mapping[str, str]) -> int:
+    """Return how many of this replica's audit records are newer than a backup.
+
+    Raises ConfigInvalid, RestoreRefused for a bad file, Unavailable for a damaged copy of history.
+    """
+    config = load_config(asked.config_file or DEFAULT_CONFIG, ControlPlaneConfig, environ)
+    faults: list[FieldError] = []
+    if _checked(asked.file, faults) is None:
+        raise RestoreRefused(tuple(faults))
+    cell = read_bootstrap(config.bootstrap).cluster.cell
+    after = last_seq(BackupFile(asked.file).keys())
+    return asyncio.run(_later_changes(config.data_dir, cell, after)).count
+
+
+async def _later_changes(data_dir: Path, cell: str, after: int) -> LaterChanges:
+    """Return what this replica has audited since the backup, if its files have survived."""
+    later, file = LaterChanges(cell), history_file(data_dir)
+    if not file.exists():
+        return later
+    history = History(file, inline, AuditArchive(audit_directory(data_dir)))
+    try:
+        while page := await history.audit_page(after):
+            later.add(page.records)
+            after = page.last
+    finally:
+        await history.close()
+    return later
+
+
 class _Restore:
     def __init__(
         self,
@@ -145,7 +174,7 @@ class _Restore:
         if present.cluster is not None:
             known.append(present.cluster.epoch)
         items = BackupFile(self._asked.file).keys()
-        later = await self._later_changes(last_seq(items))
+        later = await _later_changes(self._config.data_dir, self._own.cell, last_seq(items))
         undo = self._asked.undo_revocations
         revocations = Revocations(items) if undo else repeat_revocations(items, later)
         restoration = make_restoration(
@@ -164,20 +193,6 @@ class _Restore:
             later=later,
             revocations=revocations,
         )
-
-    async def _later_changes(self, after: int) -> LaterChanges:
-        """Return what this replica has audited since the backup, if its files have survived."""
-        later, file = LaterChanges(self._own.cell), history_file(self._config.data_dir)
-        if not file.exists():
-            return later
-        history = History(file, inline, AuditArchive(audit_directory(self._config.data_dir)))
-        try:
-            while page := await history.audit_page(after):
-                later.add(page.records)
-                after = page.last
-        finally:
-            await history.close()
-        return later
 
     def _write_ledger(self) -> None:
         """Add the backup's days to this replica's files; those from after the backup stay."""

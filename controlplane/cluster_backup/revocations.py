@@ -58,11 +58,12 @@ _DISABLED = "the user is disabled, or the directory's password alone would log i
 
 
 class LaterChanges:
-    """Collects what a replica's audit log has beyond a backup; ``until`` is its last time."""
+    """Collects the ``count`` audit records that a replica has beyond a backup, ``until`` a time."""
 
     def __init__(self, cell: str) -> None:
         self._cell = cell
         self.until: datetime | None = None
+        self.count = 0
         self.actions: Counter[str] = Counter()
         self._of_access: list[AuditRecord] = []
         # By a record's ``seq``, that of the restore that has undone it.
@@ -73,7 +74,7 @@ class LaterChanges:
         for record in records:
             if cell_of_id(record.id) != self._cell:
                 continue
-            self.until = record.at
+            self.until, self.count = record.at, self.count + 1
             if record.refused or record.action.startswith(_NO_CHANGES):
                 continue
             self.actions[record.action] += 1

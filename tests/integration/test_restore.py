@@ -70,7 +70,12 @@ async def test_a_lost_etcd_is_restored_while_guests_run_on(tmp_path: Path) -> No
         await refused_when_damaged(world, backup)
         assert "revoked again" not in (await restore(world, backup, "--undo-revocations")).errors
         first = await restore(world, backup, "--yes")
-        assert "revoked again: api key stolen" in first.errors
+        revoked = first.errors.partition("revoked again: ")[2].partition(". ")[0]
+        assert sorted(revoked.split(", ")) == [
+            "api key stolen",
+            "rights of user ada",
+            "rules of security group web of tenant default",
+        ]
         assert "vm.delete (1)" in first.errors
         assert "user ada (the old password is deleted" in first.errors
         assert first.code == 0, first
@@ -110,6 +115,7 @@ async def test_an_undo_of_revocations_outlasts_the_next_restore(tmp_path: Path) 
         await world.api.send("DELETE", f"{BASE}/api-keys/{key['id']}")
         await until_copied(world, "api_key.delete")
         assert world.replica.terminate() == 0
+        await counts_only_with_its_history(world, backup)
         await stack.enter_async_context(another_etcd(world))
         assert (await restore(world, backup, "--yes", "--undo-revocations")).code == 0
         world.replica.restart()
@@ -120,6 +126,14 @@ async def test_an_undo_of_revocations_outlasts_the_next_restore(tmp_path: Path) 
         plan = (await restore(world, backup)).errors
         assert "api_key.delete (1)" in plan
         assert "revoked again" not in plan
+
+
+async def counts_only_with_its_history(world: World, backup: Path) -> None:
+    assert (await restore(world, backup, "--count-audited")).out == "2\n", "backup and deletion"
+    data_dir = world.replica.data_dir
+    away = data_dir.rename(data_dir.with_suffix(".away"))
+    assert (await restore(world, backup, "--count-audited")).out == "0\n"
+    away.rename(data_dir)
 
 
 async def logs_in(world: World, password: str) -> bool:

@@ -43,6 +43,13 @@ NAMES_SHOWN_MAX = 20
     is_flag=True,
     help="Bring back all access that was revoked since the backup, such as keys and passwords.",
 )
+@click.option(
+    "--count-audited",
+    "only_count",
+    is_flag=True,
+    help="Only print how many of this replica's audit records are newer than the backup. Restore "
+    "on the replica with the most: it repeats the revocations among them.",
+)
 @yes_option
 @pass_invocation
 def restore(
@@ -52,6 +59,7 @@ def restore(
     replace: bool,
     also_awaited: tuple[str, ...],
     undo_revocations: bool,
+    only_count: bool,
     yes: bool,
 ) -> None:
     """Restore the control plane from a backup FILE.
@@ -61,7 +69,7 @@ def restore(
     backup. If the restore is interrupted, run it again.
     """
     # Imported only here: it loads the etcd client.
-    from controlplane.admin.restore import RestoreRequest, restore
+    from controlplane.admin.restore import RestoreRequest, count_audited, restore
 
     request = RestoreRequest(
         file=file,
@@ -70,6 +78,9 @@ def restore(
         also_awaited=also_awaited,
         undo_revocations=undo_revocations,
     )
+    if only_count:
+        invocation.terminal.print(str(count_audited(request, invocation.environ)))
+        return
 
     def confirm_plan(plan: Plan) -> None:
         for line in _plan_lines(plan):
@@ -107,7 +118,7 @@ def _later_lines(plan: Plan) -> Iterator[str]:
     if later.until is None:
         yield (
             "this replica has no audit record newer than the backup: any access that was revoked "
-            "since is valid again"
+            "since is valid again. Another replica may have some: ask each with --count-audited"
         )
         return
     yield f"this replica's audit log reaches until {out.stamp(later.until)}"

@@ -126,3 +126,44 @@ def test_a_machine_with_a_guest_of_novacron_keeps_its_agent(marked: bool, tmp_pa
 
     assert (done.returncode != 0) == marked, done.stdout
     assert ("still has VMs (web.xml)" in done.stdout) == marked
+
+
+@pytest.mark.parametrize(
+    ("answers", "chosen"),
+    [(("echo 9", "echo 12", "echo 12"), "m2"), (("false",), "m1")],
+)
+def test_a_restore_runs_on_the_machine_that_has_audited_the_most(
+    answers: tuple[str, ...], chosen: str, tmp_path: Path
+) -> None:
+    program, restored = tmp_path / "bin" / "systemd-run", tmp_path / "restored"
+    program.parent.mkdir()
+    program.write_text(
+        f'#!/bin/sh\ncase "$*" in *-audited) $ANSWER;; *) echo "$NAME $*" >>{restored};; esac'
+    )
+    program.chmod(0o755)
+    (tmp_path / "backup").touch()
+    text = (COLLECTION / "playbooks" / "restore.yml").read_text()
+    text = text.replace("/run/", f"{tmp_path}/run-").replace(": novacron\n", ": '{{ omit }}'\n")
+    _, *plays, _ = safe_load(text)
+    for chosen_play in plays:
+        chosen_play["environment"] = {
+            "PATH": f"{program.parent}:/usr/bin:/bin",
+            "NAME": "{{ inventory_hostname }}",
+            "ANSWER": "{{ answer }}",
+        }
+    # No service of this machine is started if the restore fails.
+    del plays[1]["tasks"][0]["rescue"]
+    hosts = {
+        f"m{number}": {**ON_THIS_MACHINE, "answer": answer}
+        for number, answer in enumerate(answers, 1)
+    }
+    settings = {"novacron_backup": str(tmp_path / "backup"), "novacron_replace": True}
+
+    done = run_playbook(tmp_path, plays, {"novacron_stopped": {"hosts": hosts, "vars": settings}})
+
+    assert done.returncode == 0, done.stdout
+    (command,) = restored.read_text().splitlines()
+    assert command.startswith(f"{chosen} --wait ")
+    assert '=$CREDENTIALS_DIRECTORY/etcd.key exec "$0" "$@" ' in command
+    assert command.endswith("restore.backup --yes --replace")
+    assert not list(tmp_path.glob("run-*"))
