@@ -137,6 +137,8 @@ class DirectoryEntry(Secret, frozen=True, kw_only=True, repr_omit_defaults=True)
     """A tenant or account of the hub. ``roles`` are by tenant id, or "" for the whole cell.
     ``regranted`` and ``reenabled`` were given since the hub's last restore. ``tenant`` manages
     a service account. ``password`` is a hash, and ``secret`` that of the second factor.
+    ``certain`` are the roles without the group rules of a restored backup that awaits its
+    review. A member lets no role rise above them.
     """
 
     id: str
@@ -156,6 +158,9 @@ class DirectoryEntry(Secret, frozen=True, kw_only=True, repr_omit_defaults=True)
     password: str | UnsetType = UNSET
     secret: str | UnsetType = UNSET
     logins: Sequence[EntryLogin] | UnsetType = UNSET
+    certain: (
+        Mapping[str, Literal["viewer", "operator", "tenant-admin", "cluster-admin"]] | UnsetType
+    ) = UNSET
 
 
 class DirectoryNumber(Struct, frozen=True, kw_only=True, repr_omit_defaults=True):

@@ -164,6 +164,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
     ),
     # The directory, assertions, and the index.
     "controlplane/features/federation": (
+        # Pure: whether a restore awaits its review.
+        "controlplane.commands.guard.holds",
         # Pure: the roles of an account.
         "controlplane.commands.identity.held_roles",
         "controlplane.commands.object_names",

@@ -98,6 +98,7 @@ class JoinResult(Struct, frozen=True):
 class BatchResult(Struct, frozen=True):
     applied: int = 0
     inventory: dict[str, str] = {}
+    takes_certain: bool = False
 
 
 class CellLabels(Struct, frozen=True):

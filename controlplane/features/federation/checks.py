@@ -8,12 +8,17 @@ from __future__ import annotations
 from collections.abc import Iterator
 from datetime import datetime, timedelta
 
+from controlplane.features.federation.directory import place_in_cell
 from controlplane.services.context import Context
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
+from controlplane.services.schemas.restore_review import PendingAction, pending_for_cluster
 from controlplane.state.cluster_state import ClusterState
 from controlplane.telemetry.health import Rows
+from shared.derived.problems import named
 from shared.records.federation import MEMBERSHIP, Cell, CellState, Membership
+from shared.records.identity import Tenant
+from shared.records.sign_on import IdentityProvider
 
 # A reachable cell has every change within this time.
 BEHIND_AFTER = timedelta(seconds=5)
@@ -59,8 +64,8 @@ def check_cells(context: Context, now: datetime) -> Iterator[Issue]:
             yield _issue(
                 cell,
                 FindingCode.CELL_WITHHOLDS,
-                "gives some accounts less than the hub grants: they are disabled there, or lost a "
-                "right before the hub was restored",
+                "gives some accounts less than the hub grants: they are disabled there, lost a "
+                "right before the hub was restored, or wait for the review of that restore",
                 f"novacron cell show {NAME} names them: revoke their roles, or grant them again",
             )
 
@@ -93,3 +98,20 @@ def _issue(
         remedy=remedy,
         verdict=verdict,
     )
+
+
+def pending_actions(context: Context, now: datetime) -> Iterator[PendingAction]:
+    """Yield the restored group rules, which give nobody more in a member until the review."""
+    state, cluster = context.state, context.state.cluster()
+    members = [stored.record for stored in state.all_of(Cell) if not stored.record.is_hub]
+    for provider in (stored.record for stored in state.all_of(IdentityProvider)):
+        for rule in provider.rules:
+            cells = [c.name for c in members if place_in_cell(state, c, rule.tenant) is not None]
+            if cells and cluster is not None and rule.granted_in != cluster.epoch:
+                tenant = state.find(Tenant, rule.tenant)
+                yield pending_for_cluster(
+                    f"give more people of the group {rule.label or rule.group} the role "
+                    f"{rule.role.value} in {'' if tenant is None else f'tenant {tenant.name} of '}"
+                    f"{named('cells', cells)}",
+                    f"revoke the rule (novacron identity-provider revoke {provider.name})",
+                )

@@ -6,6 +6,7 @@ import hashlib
 from collections.abc import Iterable, Iterator
 from itertools import count
 
+from msgspec import UNSET
 from msgspec.structs import replace
 
 from controlplane.commands.object_names import Records
@@ -32,13 +33,15 @@ def accept(records: Records, copy: HubCopy, entry: DirectoryEntry, epoch: int) -
     """Return what a member knows after an entry of the hub's ``epoch``.
 
     What ended in an earlier epoch does not rise again unless it was granted in this one: a restored
-    hub has forgotten the end.
+    hub has forgotten the end. A role that is not certain stays, but does not rise.
     """
     roles, ended_in = {}, dict(copy.ended_in)
     for place in dict.fromkeys((*copy.roles, *entry.roles)):
         had, rank = _rank(copy.roles.get(place)), _rank(entry.roles.get(place))
         if _has_ended_before(records, ended_in, place, epoch):
             rank = min(rank, max(had, _rank(entry.regranted.get(place))))
+        if entry.certain is not UNSET:
+            rank = min(rank, max(had, _rank(entry.certain.get(place))))
         if rank < had:
             is_shared = local_place(records, place) is not None
             ended_in[place if is_shared else place + _WITH_TENANT] = epoch

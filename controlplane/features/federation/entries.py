@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import hashlib
+from collections.abc import Iterator
 
 import msgspec
 from msgspec.structs import replace
 
+from controlplane.commands.guard.holds import restore_hold
 from controlplane.commands.identity.held_roles import roles_of, rules_of, strongest
 from controlplane.features.federation.copies import provider_key
 from controlplane.features.federation.directory import granted_in_cell, within_cell
@@ -14,7 +16,7 @@ from controlplane.features.federation.wire import DirectoryEntry, EntryKind, Ent
 from controlplane.state.cluster_state import ClusterState
 from shared.records.federation import Cell
 from shared.records.identity import ENABLED, WHOLE_CLUSTER, Role, ServiceAccount, Tenant, User
-from shared.records.sign_on import IdentityProvider
+from shared.records.sign_on import GroupRole, IdentityProvider
 
 Source = Tenant | User | ServiceAccount
 # 96 bits: the digests tell versions apart, and prove nothing.
@@ -44,6 +46,9 @@ def entry_of(state: ClusterState, cell: Cell, source: Source, epoch: int) -> Dir
         tenant = source.tenant if source.tenant in roles else ""
         return _with_digest(replace(entry, kind=EntryKind.SERVICE_ACCOUNT, tenant=tenant))
     entry, factor = replace(entry, kind=EntryKind.USER), source.second_factor
+    if restore_hold(state.cluster()):
+        certain = within_cell(state, cell, strongest(source.roles, _rules_in(state, source, epoch)))
+        entry = entry if certain == roles else replace(entry, certain=certain)
     if not shares_secrets(state, source):
         # A login without the second factor would be weaker than at the hub.
         return _with_digest(entry if factor else replace(entry, logins=_logins(state, source)))
@@ -63,8 +68,11 @@ def _granted_in(state: ClusterState, account: User | ServiceAccount, epoch: int)
         for place, role in account.roles.items()
         if account.granted_in.get(place) == epoch
     }
-    rules = rules_of(state, account) if isinstance(account, User) else ()
-    return strongest(roles, (rule for _, rule in rules if rule.granted_in == epoch))
+    return strongest(roles, _rules_in(state, account, epoch) if isinstance(account, User) else ())
+
+
+def _rules_in(state: ClusterState, user: User, epoch: int) -> Iterator[GroupRole]:
+    return (rule for _, rule in rules_of(state, user) if rule.granted_in == epoch)
 
 
 def _logins(state: ClusterState, user: User) -> tuple[EntryLogin, ...]:

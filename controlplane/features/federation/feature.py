@@ -8,7 +8,7 @@ from controlplane.api.other_cells import OtherCells
 from controlplane.crypto.encryption import Encryptor
 from controlplane.feature import Feature, ReplicaSetup, TermSetup
 from controlplane.features.federation.assertions import AssertionCache
-from controlplane.features.federation.checks import cell_figures, check_cells
+from controlplane.features.federation.checks import cell_figures, check_cells, pending_actions
 from controlplane.features.federation.commands.labels import OWN_LABELS
 from controlplane.features.federation.hub_key import hub_key, private_key, token_of, with_token
 from controlplane.features.federation.index.slot import IndexSlot
@@ -71,6 +71,7 @@ FEATURE = Feature(
         Secrets(Cell, lambda cell: (cell.key_id,) if cell.secret else (), _reencrypt_token),
     ),
     checks=Checks(cluster=check_cells),
+    pending=pending_actions,
     results=(
         RepeatedResult((MEMBERSHIP,), membership_view),
         RepeatedResult((OWN_LABELS,), labels_view),

@@ -8,7 +8,7 @@ from collections.abc import Mapping
 from datetime import datetime
 from typing import Annotated
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct, UnsetType
 
 from controlplane.outbound.cells.port import CellId
 from shared.model import DEFAULT_TENANT
@@ -55,6 +55,9 @@ class DirectoryEntry(Struct, frozen=True, kw_only=True):
 
     ``regranted`` and ``reenabled`` were given since the hub's last restore. ``tenant`` manages a
     service account. ``password`` is a hash, and ``secret`` that of the second factor.
+
+    ``certain`` are the roles without the group rules of a restored backup that awaits its review.
+    A member lets no role rise above them.
     """
 
     id: Id
@@ -70,6 +73,7 @@ class DirectoryEntry(Struct, frozen=True, kw_only=True):
     password: str = ""
     secret: str = ""
     logins: tuple[EntryLogin, ...] = ()
+    certain: dict[str, Role] | UnsetType = UNSET
 
     def __repr__(self) -> str:
         return f"DirectoryEntry({self.id!r}, ...)"  # secrets stay out of logs
@@ -90,10 +94,12 @@ class BatchResult(Struct, frozen=True, kw_only=True):
     """``applied``: how many of the withdrawn ids, then entries, fitted into one transaction.
 
     An empty batch gets the ``inventory``: the digest of each entry that the cell has.
+    ``takes_certain``: all its replicas know that field of an entry, which release 0.7 refuses.
     """
 
     applied: int
     inventory: dict[str, str]
+    takes_certain: bool = False
 
 
 class MembershipView(Struct, frozen=True, kw_only=True):

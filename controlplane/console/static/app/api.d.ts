@@ -1236,11 +1236,13 @@ export interface BatchOrderInput {
 
 /**
  * `applied`: how many of the withdrawn ids, then entries, fitted into one transaction. An empty
- * batch gets the `inventory`: the digest of each entry that the cell has.
+ * batch gets the `inventory`: the digest of each entry that the cell has. `takes_certain`: all
+ * its replicas know that field of an entry, which release 0.7 refuses.
  */
 export interface BatchResult {
   applied: number;
   inventory: Record<string, string>;
+  takes_certain: boolean;
 }
 
 /** One item for each VM, in the order of the request. */
@@ -2481,7 +2483,9 @@ export interface DirectoryBatchInput {
 /**
  * A tenant or account of the hub. `roles` are by tenant id, or "" for the whole cell.
  * `regranted` and `reenabled` were given since the hub's last restore. `tenant` manages a
- * service account. `password` is a hash, and `secret` that of the second factor.
+ * service account. `password` is a hash, and `secret` that of the second factor. `certain` are
+ * the roles without the group rules of a restored backup that awaits its review. A member lets
+ * no role rise above them.
  */
 export interface DirectoryEntryInput {
   id: string;
@@ -2497,6 +2501,7 @@ export interface DirectoryEntryInput {
   password?: string;
   secret?: string;
   logins?: EntryLoginInput[];
+  certain?: Record<string, RoleInput>;
 }
 
 /** The hub's epoch and revision when it made a directory; later ones compare greater. */

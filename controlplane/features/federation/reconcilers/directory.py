@@ -10,9 +10,10 @@ from datetime import datetime, timedelta
 from itertools import chain, islice
 from typing import Any, TypeVar
 
-from msgspec import Struct
+from msgspec import UNSET, Struct
 from msgspec.structs import replace
 
+from controlplane.commands.guard.holds import restore_hold
 from controlplane.crypto.encryption import available
 from controlplane.features.federation.assertions import assertion_for
 from controlplane.features.federation.commands.cells import FEDERATION, ObserveCell, RemoveCell
@@ -43,6 +44,7 @@ from controlplane.services.schemas.requests import NoBody
 from controlplane.state.cluster_state import Changes, ClusterState
 from shared.errors import LeadershipLost, NotMember, NovacronError, StateConflict
 from shared.model import Record
+from shared.records.cluster import Cluster
 from shared.records.federation import (
     HUB_KEY,
     MEMBERSHIP,
@@ -83,12 +85,19 @@ class DirectoryChanges(Changes):
 
     def observe(self, before: Record | None, after: Record | None) -> None:
         kind = type(after or before)
-        if kind in (Tenant, IdentityProvider) or (kind is Cell and _set(before) != _set(after)):
+        if kind in (Tenant, IdentityProvider) or _settings(before) != _settings(after):
             self.shared_version += 1
         elif kind not in (User, ServiceAccount, Membership):
             return
         self.version += 1
         self.notify()
+
+
+def _settings(record: Record | None) -> object:
+    """Return what a directory depends on in the records of cells and of the cluster."""
+    if isinstance(record, Cluster):
+        return restore_hold(record)
+    return _set(record) if isinstance(record, Cell) else None
 
 
 def _set(cell: Any) -> object:
@@ -244,7 +253,8 @@ class CellKeeper:
         """
         cell = self._cell()
         batch = self._batch(cell, [])
-        has = (await self._ask(cell, "/directory", BatchResult, batch)).inventory
+        first = await self._ask(cell, "/directory", BatchResult, batch)
+        has = first.inventory
         due: list[str] = []
         planned_at, wanted = -1, dict[str, str]()
         while True:
@@ -258,6 +268,9 @@ class CellKeeper:
                 await self._submit(replace(seen, is_behind=True))
                 continue
             batch = self._batch(cell, due[:ENTRIES_MAX])
+            if not first.takes_certain:
+                entries = tuple(replace(entry, certain=UNSET) for entry in batch.entries)
+                batch = replace(batch, entries=entries)
             applied = (await self._ask(cell, "/directory", BatchResult, batch)).applied
             if not 0 < applied <= len(batch.withdrawn) + len(batch.entries):
                 raise StateConflict(f"cell {cell.name} has applied nothing of the directory")

@@ -8,6 +8,7 @@ from typing import Annotated
 from msgspec import Meta, Struct
 from msgspec.structs import replace
 
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.crypto.encryption import available
 from controlplane.crypto.tokens import digest, matches, new_secret
 from controlplane.features.federation import copies
@@ -260,9 +261,11 @@ async def take_directory(
         by=principal.author,
     )
     applied = int(await context.execute(command))
-    is_empty = not batch.entries and not batch.withdrawn
+    is_empty, cluster = not batch.entries and not batch.withdrawn, context.state.cluster()
     return BatchResult(
-        applied=applied, inventory=copies.inventory(context.state) if is_empty else {}
+        applied=applied,
+        inventory=copies.inventory(context.state) if is_empty else {},
+        takes_certain=cluster is not None and cluster.schema_level >= REVIEW_LEVEL,
     )
 
 

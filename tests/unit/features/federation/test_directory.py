@@ -13,10 +13,12 @@ from starlette.responses import Response
 
 from controlplane.commands.identity.accounts import administrators
 from controlplane.commands.transaction import Command, Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.crypto.encryption import KEY_BYTES, KeyRing
 from controlplane.features.federation.checks import check_cells
 from controlplane.features.federation.directory import roles_in_cell
 from controlplane.store.applier import GROUP_WRITES_MAX
+from shared.parts.restores import Restored
 from shared.records.identity import ProviderLogin, Role, Session, Totp, User
 from shared.records.sign_on import IdentityProvider
 from tests.worlds.api.logins import PASSWORD
@@ -201,6 +203,82 @@ async def test_groups_count_as_their_roles_and_logins_need_the_provider(cells: F
     await ok(hub, "POST /identity-providers/company/actions/grant", rule | {"role": "viewer"})
     await cells.settle()
     assert await roles(cells.rome, "ada") == {None: "viewer"}
+
+
+OPS = {"group": "ops", "cell": "rome"}
+RULES = "POST /identity-providers/company/actions"
+
+
+def sign_on(cells: Federation, name: str, **given: Role) -> None:
+    """Make a user at the hub a member of the group ops, with roles ``given`` in cells."""
+    login = ProviderLogin(provider="identity-provider-1", subject=name, groups=("ops",))
+    own = {cells.cell(cell).id: role for cell, role in given.items()}
+    times: dict[str, Any] = {"created_at": BORN, "updated_at": BORN}
+    cells.berlin.state.put(
+        User(id=f"user-{name}", name=name, roles=own, logins=(login,), **times), 1
+    )
+
+
+async def restore_with_rule(cells: Federation) -> None:
+    """Restore a hub that makes ops operators in Rome, where only ada is known as one."""
+    hub = cells.berlin
+    add_provider(hub, "identity-provider-1")
+    await ok(hub, f"{RULES}/grant", OPS | {"role": "operator"})
+    sign_on(cells, "ada")
+    await cells.settle()
+    cells.restore(cells.back_up())
+    restored = Restored(backup_at=BORN, at=BORN, recovering=False, awaits_review=True)
+    hub.state.put(replace(hub.state.cluster(), restored=restored), 1)
+    sign_on(cells, "bob")
+    sign_on(cells, "cy", rome=Role.VIEWER)
+    await cells.settle()
+
+
+async def roles_in_rome(cells: Federation) -> list[str | None]:
+    return [(await roles(cells.rome, name) or {}).get(None) for name in ("ada", "bob", "cy")]
+
+
+@pytest.mark.parametrize(
+    ("requests", "expected"),
+    [
+        (["confirm"], ["operator"] * 3),
+        (["grant"], ["operator"] * 3),
+        (["revoke", "confirm"], [None, None, "viewer"]),
+    ],
+)
+async def test_a_restored_group_rule_gives_nobody_more_until_the_review(
+    cells: Federation, requests: list[str], expected: list[str | None]
+) -> None:
+    hub, review = cells.berlin, "GET /cluster/restore-review"
+    await restore_with_rule(cells)
+    assert await roles_in_rome(cells) == ["operator", None, "viewer"]
+    shown = await ok(hub, "GET /cells/rome")
+    assert (shown["withheld"], shown["behind_since"]) == (["bob", "cy"], None)
+    (pending,) = (await ok(hub, review))["actions"]
+    assert pending["action"].endswith("group ops the role operator in 1 cell (rome)")
+
+    for request in requests:
+        if request == "confirm":
+            await ok(hub, "POST /cluster/actions/confirm-restore", {})
+        else:
+            await ok(
+                hub, f"{RULES}/{request}", OPS | {"role": "operator"} if request == "grant" else OPS
+            )
+        assert (await ok(hub, review))["actions"] == []
+        await cells.settle()
+
+    assert await roles_in_rome(cells) == expected
+    assert (await ok(hub, "GET /cells/rome"))["withheld"] == []
+
+
+async def test_a_member_with_replicas_of_0_7_gets_no_field_that_they_refuse(
+    cells: Federation,
+) -> None:
+    rome = cells.rome.state
+    rome.put(replace(rome.cluster(), schema_level=REVIEW_LEVEL - 1), 1)
+    await restore_with_rule(cells)
+    assert await roles_in_rome(cells) == ["operator"] * 3
+    assert cells.cell("rome").behind_since is None
 
 
 async def test_a_cell_that_lacks_a_revocation_is_named(cells: Federation) -> None:
