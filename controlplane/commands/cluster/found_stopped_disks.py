@@ -9,19 +9,16 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.found_keys import claim_key
 from controlplane.commands.cluster.found_snapshots import is_newer
+from controlplane.commands.cluster.found_volumes import take_volume
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.resources.returning_records import free_name
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.disks import update_volumes
 from controlplane.commands.vm.found_disks import has_other_image
 from shared.derived.vm_properties import change_of_file, disk_of_file, disks_change, files_of
-from shared.model import DiskSpec, Node, Vm
+from shared.model import Node, Vm
 from shared.parts.attachments import VmSnapshot
-from shared.records.deleted import Deleted
-from shared.records.volumes import Volume
 
 
 def with_copied_disks(transaction: Transaction, vm: Vm, copy: RecordCopy, node: Node) -> Vm:
@@ -32,7 +29,14 @@ def with_copied_disks(transaction: Transaction, vm: Vm, copy: RecordCopy, node: 
     newer = copy.vm
     if not (has_level(transaction, REVIEW_LEVEL) and _describes_disks(copy, vm, node)):
         return vm
-    added = [d for d in newer.spec.disks if _take_volume(transaction, vm, copy, d, node)]
+    names = {disk.name for disk in vm.spec.disks}
+    volumes = {volume.id: volume for volume in copy.volumes}
+    added = [
+        disk
+        for disk in newer.spec.disks
+        if disk.name not in names and (volume := volumes.get(disk.volume or ""))
+        if take_volume(transaction, vm, volume, node)
+    ]
     if not added and newer.disks.rewound <= vm.disks.rewound:
         return vm
     own = {(disk.name, disk.volume) for disk in (*vm.spec.disks, *added)}
@@ -84,28 +88,6 @@ def _whereabouts(vm: Vm) -> dict[tuple[str, str | None], tuple[str, str, str]]:
         (disk.name, disk.volume): (disk.pool, vm.disks.key_of(disk.name), disk_of_file(c.files[0]))
         for disk, c in chains
     }
-
-
-def _take_volume(
-    transaction: Transaction, vm: Vm, copy: RecordCopy, disk: DiskSpec, node: Node
-) -> bool:
-    """Record a copy's volume as attached, unless a record may know better; return whether it is."""
-    volume = next((each for each in copy.volumes if each.id == disk.volume), None)
-    if volume is None or any(own.name == disk.name for own in vm.spec.disks):
-        return False
-    known = transaction.find(Volume, volume.id)
-    if known is not None and (known.vm or known.deleting or known.updated_at >= volume.updated_at):
-        return False
-    # Another pool may be newer than the backup, and the VM could not start without it.
-    pools = {own.pool for own in vm.spec.disks} | ({known.pool} if known else set())
-    if disk.pool not in pools or transaction.find(Deleted, volume.id) is not None:
-        return False
-    if volume.key and claim_key(transaction, volume.key, vm.tenant):
-        return False
-    name = known.name if known else free_name(transaction, Volume, volume.name, vm.tenant, [])
-    change = max(volume.change, vm.disks.change)
-    transaction.put(replace(volume, name=name, node=volume.node and node.id, change=change))
-    return True
 
 
 def _newer_snapshots(vm: Vm, newer: Vm, disks: set[str]) -> list[VmSnapshot]:

@@ -27,6 +27,7 @@ from controlplane.commands.cluster.found_snapshots import (
     with_copied_snapshots,
 )
 from controlplane.commands.cluster.found_stopped_disks import with_copied_disks
+from controlplane.commands.cluster.found_volumes import take_used_volumes
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
@@ -255,6 +256,9 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         elif power is Power.STOPPED:
             power = Power.PAUSED
         chains = place.seen.sighting.disks
+        if self.copy is not None:
+            node = transaction.node(place.seen.node_id)
+            take_used_volumes(transaction, vm, self.copy, node, chains)
         if self.copy is not None and is_newer(self.copy, vm, place.seen.node_name):
             found = follow_guest(transaction, vm, chains, plain_overlays(self.copy))
         else:

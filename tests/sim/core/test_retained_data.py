@@ -69,6 +69,11 @@ async def listed(bench: StandbyBench) -> tuple[UnrecordedFile, ...]:
     return found.items
 
 
+async def lose_record_copy(bench: StandbyBench) -> None:
+    await asyncio.sleep(5)
+    bench.node.record_copies.write(bench.vm_id, b"damaged")
+
+
 def files_on(bench: StandbyBench, node: str) -> set[str]:
     return set(bench.cluster.nodes[node].found().volumes)
 
@@ -137,6 +142,8 @@ def test_a_newer_volume_is_retained_and_recovered(is_recorded: bool) -> None:
         write(bench.node, bench.vm, {1: 11})
         if is_recorded:
             await bench.succeeds(detach_volume(context(), ADMIN, "data"))
+        else:
+            await lose_record_copy(bench)
 
         await restore(bench, backup)
         await do(bench, act_on_vm, VmAction.STOP)
@@ -182,12 +189,38 @@ def test_a_stopped_vm_keeps_a_newer_volume_with_its_snapshot(is_recorded: bool) 
     run(story, nodes=2)
 
 
+@pytest.mark.parametrize(
+    ("is_stopped", "pool"), [(False, "default"), (False, SHARED_POOL), (True, SHARED_POOL)]
+)
+def test_a_newer_volume_stays_attached_in_any_recorded_pool(is_stopped: bool, pool: str) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        backup, context = await Disaster(bench).back_up(), bench.cluster.context
+        await create_volume(context(), ADMIN, NewVolume(name="data", size_gib=1, pool=pool))
+        await bench.succeeds(attach_volume(context(), ADMIN, "data", AttachOrder(vm=NAME)))
+        write(bench.node, bench.vm, {1: 11})
+        if is_stopped:
+            await do(bench, act_on_vm, VmAction.STOP)
+        disks = bench.vm.spec.disks
+
+        await restore(bench, backup)
+        await do(bench, act_on_vm, VmAction.STOP)
+        await do(bench, act_on_vm, VmAction.START)
+        assert (bench.vm.spec.disks, await listed(bench)) == (disks, ())
+        await bench.succeeds(detach_volume(context(), ADMIN, "data"))
+        await bench.succeeds(attach_volume(context(), ADMIN, "data", AttachOrder(vm=NAME)))
+        assert contents(bench.node, bench.vm)["data"] == {1: 11}
+
+    run(story, nodes=2)
+
+
 def test_a_volume_that_a_guest_still_uses_is_recovered_in_place() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.begin()
         backup, context = await Disaster(bench).back_up(), bench.cluster.context
         await attach_new_volume(bench, "data")
         write(bench.node, bench.vm, {1: 11})
+        await lose_record_copy(bench)
         await restore(bench, backup)
         (file,) = await listed(bench)
         await recover_volume(context(), ADMIN, VolumeRecovery(id=file.owner, name="data"))

@@ -20,13 +20,16 @@ from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import NewSnapshot, delete_snapshot, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm
+from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volume, create_volume
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import PLACED, condition, files_of
 from shared.errors import StateConflict
 from shared.model import DiskSpec, OperationState
 from shared.records.encryption.tenant_keys import TenantKey
+from shared.records.volumes import Volume
 from tests.sim.bench import ADMIN
 from tests.sim.components.node import SHARED_POOL
+from tests.sim.kept_backups import contents, write
 from tests.sim.recovery_bench import RecoveryBench, run
 from tests.worlds.api.key_server import TOKEN, URL, ModelKeyServers
 from tests.worlds.sim.undeletes import delete, findings
@@ -221,6 +224,33 @@ def test_restored_record_follows_an_encryption_and_a_later_move() -> None:
         assert (bench.vm("db").disks.files, bench.vm("db").disks.key_of("root")) == (expected, key)
 
     run(story)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
+@pytest.mark.parametrize("is_recorded", [False, True], ids=["created", "attached"])
+def test_newer_volume_keeps_its_key_after_a_restore(is_stopped: bool, is_recorded: bool) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        node = bench.node_of(await bench.create("db"))
+        await bench.back_up()
+        volume = await bench.call(create_volume, NewVolume(name="data", size_gib=1))
+        if is_recorded:
+            await bench.back_up()
+        key = (await bench.call(services.create_key, "default", KeyRequest())).id
+        await bench.call(attach_volume, "data", AttachOrder(vm="db"))
+        write(node, bench.vm("db"), {1: 11})
+        if is_stopped:
+            await bench.call(act_on_vm, "db", VmAction.STOP)
+
+        await bench.restore()
+
+        await bench.until(lambda: runs(bench, "db"))
+        for action in (VmAction.STOP, VmAction.START):
+            await bench.call(act_on_vm, "db", action)
+        vm = bench.vm("db")
+        assert (vm.disks.key_of("data"), bench.state.find(Volume, volume.id).key) == (key, key)
+        assert (vm.status.encrypted_disks, contents(node, vm)["data"]) == (("data",), {1: 11})
+
+    run(story, nodes=1)
 
 
 def test_own_file_in_clear_starts_no_guest_until_it_is_encrypted() -> None:

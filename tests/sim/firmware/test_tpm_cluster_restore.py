@@ -9,6 +9,7 @@ import msgspec
 import pytest
 
 from controlplane.commands.vm.vm_patch import VmPatch
+from controlplane.services.vm.disks import revert_vm
 from controlplane.services.vm.tpm import TpmResetOrder, get_tpm, reset_tpm
 from controlplane.services.vm.vms import change_vm
 from shared.derived.states import VmAction
@@ -18,7 +19,7 @@ from shared.model import DiskSpec, ObservedPower
 from shared.parts.hardware import HardwareSpec
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.disaster import Disaster
-from tests.worlds.sim.clones import DISKS, NAME, act, node, start_uefi_vm, succeeds, vm
+from tests.worlds.sim.clones import DISKS, NAME, act, node, snapshot, start_uefi_vm, succeeds, vm
 from tests.worlds.sim.node_loss import SHARED
 
 
@@ -153,6 +154,37 @@ def test_variables_that_awaited_a_start_do_not_replace_the_guests_newer_ones() -
         await restore(bench, backup)
         await act(bench, VmAction.START)
         assert b"new entry " in files[vm_id]
+
+    run(story)
+
+
+@pytest.mark.parametrize("has_started", [True, False])
+def test_variables_of_a_revert_since_the_backup_reach_one_start(has_started: bool) -> None:
+    async def story(bench: Bench) -> None:
+        await start_uefi_vm(bench)
+        files, vm_id = node(bench).state.uefi_variables, vm(bench).id
+
+        async def stop_with(entry: bytes) -> None:
+            files[vm_id] += entry
+            await act(bench, VmAction.STOP)
+            await asyncio.sleep(130)
+
+        await stop_with(b"saved ")
+        await change(bench, hardware={"tpm": True})  # Only then does a snapshot have variables.
+        await snapshot(bench, "old")
+        await act(bench, VmAction.START)
+        await stop_with(b"reverted ")
+        backup = await Disaster(bench).back_up()
+        await succeeds(bench, await revert_vm(bench.cluster.context(), ADMIN, NAME, "old"))
+        if has_started:
+            await act(bench, VmAction.START)
+            await stop_with(b"later ")
+        await asyncio.sleep(5)
+
+        await restore(bench, backup)
+        await act(bench, VmAction.START)
+        found = [entry in files[vm_id] for entry in (b"saved ", b"reverted ", b"later ")]
+        assert found == [True, False, has_started]
 
     run(story)
 
