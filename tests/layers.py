@@ -288,6 +288,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
+        # A restore writes no new field before an upgrade is finalized.
+        "controlplane.commands.upgrade",
         # A VM from a backup is converted like one from a node's record copy.
         "controlplane.commands.cluster.restored_vm",
         # Nodes store those copies encrypted.

@@ -21,6 +21,7 @@ from controlplane.commands.cluster.restored_vm import restored_deleted, restored
 from controlplane.commands.node.maintenance import restored_mark, restored_run
 from controlplane.commands.rebalance_journal import all_closed
 from controlplane.commands.sagas import is_past_return
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.store import keys
 from controlplane.store.port import Put
 from shared.derived.problems import problem
@@ -228,7 +229,7 @@ class _RestorationBuilder:
         for name in new:
             node = self._unknown_node(name)
             self._puts.append(Put(keys.record_key(node), pack(node)))
-        before = self._cluster.restored
+        before, as_of = self._cluster.restored, (self._header.epoch, self._header.revision)
         cluster = replace(
             self._cluster,
             epoch=self._epoch,
@@ -239,6 +240,7 @@ class _RestorationBuilder:
                 at=self._now,
                 awaits_review=True,
                 earlier=() if before is None else before.gaps[-EARLIER_GAPS_MAX:],
+                as_of=as_of if self._cluster.schema_level >= REVIEW_LEVEL else None,
             ),
             clock_doubt=None,
             shutdown=None,

@@ -46,7 +46,9 @@ OVERLAY_RULES_PENDING = "overlay_rules_pending"
 SETTINGS_KNOWN = "SettingsKnown"
 # This one exists, and is False, from the deletion of a VM whose disks another tool had changed
 # until `vm locate`. Only the deleted domain knew where the guest wrote, so no report can end it.
+# With the reason CHANGES_LOST, a restored record lacks changes of a stopped VM's disks or NICs.
 DATA_CONFIRMED = "DataConfirmed"
+CHANGES_LOST = "changes_lost"
 # This one exists, and is False, while a guest's taps are not in their bridges, or those are down.
 NICS_ATTACHED = "NicsAttached"
 # This one exists, and is False, while a guest's node cannot read its taps.
@@ -185,7 +187,7 @@ def data_elsewhere(vm: Vm) -> str:
 
 
 def data_hold(vm: Vm) -> str:
-    """Return why an undeleted VM's disks may be outdated; empty if they are not."""
+    """Return why an undeleted or restored VM may be outdated; empty if it is not."""
     unconfirmed = condition(vm, DATA_CONFIRMED)
     return "" if unconfirmed is None else unconfirmed.message
 

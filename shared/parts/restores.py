@@ -29,6 +29,7 @@ class Restored(Struct, frozen=True, kw_only=True, gc=False):
     at every schema level, since release 0.7 behaves the same with and without it. So is
     ``earlier``: the ``gaps`` that the backup itself had from earlier restores, and
     ``has_removed_node``: a node was removed since, with its knowledge of undeletes.
+    ``as_of`` is the backup's epoch and revision, from schema level 7 on.
     """
 
     backup_at: datetime
@@ -37,6 +38,7 @@ class Restored(Struct, frozen=True, kw_only=True, gc=False):
     awaits_review: bool = False
     earlier: tuple[tuple[datetime, datetime], ...] = ()
     has_removed_node: bool = False
+    as_of: tuple[int, int] | None = None
 
     @property
     def gaps(self) -> tuple[tuple[datetime, datetime], ...]:

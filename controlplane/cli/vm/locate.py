@@ -29,7 +29,8 @@ def locate(invocation: Invocation, vm: str, node: str, yes: bool, form: str | No
     disks on NODE: first make sure that the guest is not running outside the cluster.
 
     This also lets an undeleted VM start whose disks another tool had changed. Data that you have
-    not copied back into its own disks is then missing.
+    not copied back into its own disks is then missing. It also ends the hold of a VM whose changes
+    a restored cluster backup lacks.
     """
     question = f"Is {vm} on {node}, with its newest data, and not running anywhere else?"
     confirm(invocation, question, yes=yes)

@@ -17,6 +17,7 @@ from shared.derived.live_changes import has_open_attempt
 from shared.derived.vm_properties import attempt_generation, ports_of
 from shared.model import Vm
 from shared.parts.restores import UnrecordedVm
+from shared.records.cluster import Cluster
 
 
 def keep_added_nics(
@@ -28,7 +29,7 @@ def keep_added_nics(
     no security groups yet: call ``keep_filters`` next, which creates missing ones.
     """
     newer = copy.vm
-    is_newer = is_changed_since(vm, newer) if runs else _has_run_since(vm, newer)
+    is_newer = is_changed_since(vm, newer) if runs else has_later_nics(transaction, vm, copy)
     if not is_newer or vm.adoption is not None or vm.deleting or newer.deleting:
         return
     if runs:
@@ -67,11 +68,23 @@ def keep_added_nics(
     put_vm(transaction, found)
 
 
-def _has_run_since(vm: Vm, newer: Vm) -> bool:
-    """Two records of a VM that has stayed stopped do not tell which of them is newer."""
+def has_later_nics(transaction: Transaction, vm: Vm, copy: RecordCopy) -> bool:
+    """Return whether a stopped VM's copy is known to be newer than its restored record."""
+    newer = copy.vm
     if attempt_generation(vm) != attempt_generation(newer):
         return attempt_generation(vm) < attempt_generation(newer)
-    return has_open_attempt(vm) and (not has_open_attempt(newer) or is_changed_since(vm, newer))
+    if has_open_attempt(vm):
+        return not has_open_attempt(newer) or is_changed_since(vm, newer)
+    return _continues_backup(transaction.cluster(), copy)
+
+
+def _continues_backup(cluster: Cluster | None, copy: RecordCopy) -> bool:
+    """Return whether a copy is from between the backup and this restore, and knows all of it."""
+    if cluster is None or (restored := cluster.restored) is None or restored.as_of is None:
+        return False
+    # A leader that was restored from an older backup has written copies of outdated records.
+    is_outdated = any(backup_at < restored.backup_at < at for backup_at, at in copy.gaps)
+    return restored.as_of < copy.as_of < (cluster.epoch, 0) and not is_outdated
 
 
 def _with_copied_virtual_ips(transaction: Transaction, vm: Vm, newer: Vm, by: Author) -> Vm:

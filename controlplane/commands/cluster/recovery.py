@@ -28,6 +28,10 @@ from controlplane.commands.cluster.found_snapshots import (
 )
 from controlplane.commands.cluster.found_stopped_disks import with_copied_disks
 from controlplane.commands.cluster.found_volumes import take_used_volumes
+from controlplane.commands.cluster.lost_changes import (
+    with_hold_for_lost_changes,
+    without_hold_for_lost_changes,
+)
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
@@ -64,6 +68,7 @@ from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
     PLACED,
     attempt_generation,
+    data_hold,
     has_migrated,
     is_arriving,
     is_displaced,
@@ -228,7 +233,8 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             vm = with_copied_disks(transaction, vm, self.copy, transaction.node(place.seen.node_id))
             is_rewound = vm.disks.rewound > before
             vm = with_copied_image(transaction, vm, self.copy, place.seen.node_name, self.by)
-        power, caveat = Power.STOPPED if settings_hold(vm) else vm.spec.power, ""
+            vm = with_hold_for_lost_changes(transaction, vm, self.copy, before)
+        power, caveat = Power.STOPPED if settings_hold(vm) or data_hold(vm) else vm.spec.power, ""
         found = place.seen.sighting
         is_held = 0 < vm.status.held_generation == place.seen.generation
         if (found.power is ObservedPower.SHUT_OFF and not is_held) or found.is_undeleted:
@@ -267,6 +273,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         if place.seen.generation != attempt_generation(vm):  # Only a start changes the image.
             found = with_settings_of_guest(transaction, vm, found, self.copy, self.by)
         vm = within_maxima(with_found_size(found, place.seen.sighting.size))
+        vm = without_hold_for_lost_changes(vm)
         self._take(transaction, vm, place, AttemptState.RUNNING, power)
 
     def _take(

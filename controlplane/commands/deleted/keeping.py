@@ -95,7 +95,7 @@ def why_volumes_outdated(transaction: Transaction, vm: Vm) -> str:
     """Return why the volumes that a VM's deletion frees may lack data; empty if they do not."""
     if not vm.deleting or not has_level(transaction, REVIEW_LEVEL):
         return ""
-    return _foreign_change(vm) or data_hold(vm).rpartition(_REPORTED)[2]
+    return _foreign_change(vm) or data_hold(vm).partition(_REPORTED)[2]
 
 
 def _foreign_change(vm: Vm) -> str:

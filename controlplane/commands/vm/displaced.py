@@ -67,7 +67,7 @@ class LocateVm(Struct, frozen=True, kw_only=True, tag="locate_vm"):
 
     The VM gets a new generation there. If its guest runs on that node, the agent revokes that
     permit and the guest's own attempt continues; otherwise the VM is stopped. No disk is deleted.
-    For an undeleted VM with a ``data_hold``, the word is that its own disks have the data to keep.
+    For a VM with a ``data_hold``, the word is that its recorded disks have the data to keep.
     Raises NotFound, StateConflict, UpgradeUnfinished.
     """
 

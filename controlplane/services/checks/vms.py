@@ -16,6 +16,7 @@ from shared.derived.maintenance import start_ban
 from shared.derived.states import vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
+    CHANGES_LOST,
     CONNECTED,
     DATA_CONFIRMED,
     FILTERED,
@@ -40,6 +41,7 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import TpmStateMissing
 from shared.model import AttemptState, Node, ObservedPower, Power, Vm, VmPhase
+from shared.parts.restores import UnrecordedVm
 
 # A node downloads nothing between the permit and the guest's first instruction.
 START_LIMIT = timedelta(minutes=2)
@@ -91,12 +93,18 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
     """
     if vm.spec.hardware.windows and vm.spec.socket_count > WINDOWS_SOCKETS_MAX and not vm.deleting:
         yield _too_many_sockets(vm)
+    if vm.status.unrecorded_nics is not None and not vm.deleting:
+        yield _unrecorded_nics(vm, vm.status.unrecorded_nics)
     yield from check_stall(vm, node)
     if _is_well(vm, node) or is_deleted(vm) or vm.cloud is not None:
         return
     status = vm.status
     changed = condition(vm, AS_RECORDED)
-    if condition(vm, DATA_CONFIRMED) is not None and not vm.deleting:
+    held = None if vm.deleting else condition(vm, DATA_CONFIRMED)
+    if held is not None and held.reason == CHANGES_LOST:
+        code, remedy = FindingCode.VM_CHANGED_BY_RESTORE, "until then it cannot start or move"
+        yield _issue(vm, code, held.message, remedy, FindingVerdict.WARNING, held.since)
+    elif held is not None:
         yield _of_condition(vm, DATA_CONFIRMED, FindingVerdict.WARNING)
     elif changed is not None and not changed.status:
         yield _of_condition(vm, AS_RECORDED, FindingVerdict.WARNING)
@@ -193,6 +201,18 @@ def _too_many_sockets(vm: Vm) -> Issue:
         FindingVerdict.WARNING,
         None,
         own=f", and the VM has {vm.spec.socket_count}",
+    )
+
+
+def _unrecorded_nics(vm: Vm, nics: UnrecordedVm) -> Issue:
+    return _issue(
+        vm,
+        FindingCode.VM_CHANGED_BY_RESTORE,
+        "its next start removes a NIC that the restored cluster backup lacks",
+        f"create its network if that is missing, stop the VM, and run novacron vm nic add {NAME}",
+        FindingVerdict.WARNING,
+        None,
+        own=f": {', '.join(f'{port.mac} in network {port.network!r}' for port in nics.ports)}",
     )
 
 

@@ -22,7 +22,7 @@ class LocateOrder(Struct, frozen=True, kw_only=True):
 async def locate_vm(
     context: Context, principal: Principal, reference: str, order: LocateOrder
 ) -> VmView:
-    """Bind a displaced VM to a node, or confirm an undeleted VM's disks there, and return it.
+    """Bind a displaced VM to a node, or confirm a held VM's disks there, and return it.
 
     Raises Forbidden, NotFound, StateConflict, UpgradeUnfinished, and what committing raises.
     """

@@ -159,6 +159,9 @@ def test_an_address_that_has_passed_between_two_vms_of_the_backup_is_reserved() 
         await bench.call(add_nic, "web-1", NicSpec(network="db"))
         await bench.call(act_on_vm, "web-1", VmAction.START)
         assert bench.vm("web-1").ports[-1].address == old.ports[0].address
+        # With its record copy, it would lose the NIC at the restore.
+        await asyncio.sleep(5)
+        bench.node_of(old).record_copies.write(old.id, b"damaged")
 
         await bench.restore()
 

@@ -22,6 +22,7 @@ from controlplane.services.schemas.requests import GrowOrder, NewSnapshot
 from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import grow_disk, revert_vm, take_snapshot
+from controlplane.services.vm.displaced import LocateOrder, locate_vm
 from controlplane.services.vm.vms import act_on_vm
 from controlplane.services.vm.volumes import (
     VOLUMES,
@@ -244,6 +245,35 @@ def test_a_disk_that_has_moved_keeps_its_data_and_its_newer_snapshot(is_stopped:
         await restore(bench, backup)
         assert bench.node.found().running
         assert (bench.data(), len(bench.vm.disks.snapshots)) == (data, 2)
+
+    run(story, nodes=2)
+
+
+@pytest.mark.parametrize("has_run", [False, True], ids=["repeated", "has run since"])
+def test_a_revert_that_the_record_cannot_follow_holds_the_vm(has_run: bool) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        await snapshot(bench, "first", 11)
+        write(bench.node, bench.vm, {1: 22})
+        backup = await Disaster(bench).back_up()
+        await do(bench, move_disk, "root", DiskMoveOrder(pool=SHARED_POOL))
+        await do(bench, act_on_vm, VmAction.STOP)
+        await do(bench, revert_vm, "first")
+        if has_run:
+            await do(bench, act_on_vm, VmAction.START)
+            write(bench.node, bench.vm, {1: 33})
+            await do(bench, act_on_vm, VmAction.STOP)
+
+        await restore(bench, backup)
+        with pytest.raises(StateConflict, match=r"lacks a revert.* disk 'root'.* vm locate"):
+            await do(bench, act_on_vm, VmAction.START)
+        await locate_vm(bench.cluster.context(), ADMIN, NAME, LocateOrder(node=bench.node.name))
+        await asyncio.sleep(30)
+        assert not bench.node.found().running
+        if not has_run:
+            await do(bench, revert_vm, "first")
+        await do(bench, act_on_vm, VmAction.START)
+        assert contents(bench.node, bench.vm)["root"][1] == (33 if has_run else 11)
 
     run(story, nodes=2)
 

@@ -14,8 +14,11 @@ from controlplane.services.node.nodes import remove_node
 from controlplane.services.schemas.requests import MigrateOrder, NewSnapshot
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import take_snapshot
+from controlplane.services.vm.displaced import LocateOrder, locate_vm
 from controlplane.services.vm.migrations import migrate_vm
+from controlplane.services.vm.vms import act_on_vm
 from controlplane.services.vm.volumes import AttachOrder, attach_volume
+from shared.derived.states import VmAction
 from shared.derived.vm_properties import switches_pool
 from shared.errors import StateConflict
 from shared.messages.standby_orders import KeepCopies, StandbyJobState
@@ -49,6 +52,29 @@ def test_restore_follows_a_vm_that_has_started_from_its_standby_since(
         assert (bench.vm.spec.disks, bench.data()) == (started, newest)
         await bench.next_copy()
         await asyncio.sleep(20)
+        assert bench.data() == newest
+
+    run(story)
+
+
+def test_restore_holds_a_vm_that_was_stopped_after_a_start_from_its_standby() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(on_node_loss="restart")
+        disaster, context = Disaster(bench), bench.cluster.context
+        backup = await disaster.back_up()
+        old = await bench.lose_node()
+        await bench.until_running_beside(old, RESTART_LIMIT_S)
+        old.boot()
+        await bench.settled()
+        bench.witness.write()
+        newest = bench.data()
+        await bench.succeeds(act_on_vm(context(), ADMIN, "web-1", VmAction.STOP))
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        with pytest.raises(StateConflict, match="start from a standby copy"):
+            await act_on_vm(context(), ADMIN, "web-1", VmAction.START)
+        await locate_vm(context(), ADMIN, "web-1", LocateOrder(node=bench.node.name))
+        await bench.succeeds(act_on_vm(context(), ADMIN, "web-1", VmAction.START))
         assert bench.data() == newest
 
     run(story)

@@ -12,10 +12,13 @@ from controlplane.features.security_groups.schemas import NewSecurityGroup
 from controlplane.features.security_groups.services.groups import create_group
 from controlplane.services.resources.networks import NETWORKS
 from controlplane.services.schemas.networks import NewNetwork
+from controlplane.services.vm.displaced import LocateOrder, locate_vm
 from controlplane.services.vm.nics import add_nic, remove_nic
 from controlplane.services.vm.vms import act_on_vm, change_vm
 from shared.derived.states import VmAction
+from shared.errors import StateConflict
 from shared.model import NicSpec
+from shared.parts.attachments import bare_address
 from tests.sim.recovery_bench import RecoveryBench, run
 from tests.worlds.sim.live_changes import (
     GROWS,
@@ -30,6 +33,9 @@ from tests.worlds.sim.live_changes import (
     set_nic,
 )
 from tests.worlds.sim.node_loss import node_of
+from tests.worlds.sim.undeletes import findings
+
+DB = NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0")
 
 
 @pytest.mark.parametrize("is_recovered", [False, True], ids=["in the backup", "recovered"])
@@ -123,6 +129,31 @@ def test_a_stopped_vm_keeps_a_newer_nic(is_live: bool) -> None:
     run(story, nodes=1)
 
 
+@pytest.mark.parametrize("network", ["lan", "db"], ids=["kept", "newer network"])
+def test_a_vm_that_has_stayed_stopped_keeps_a_newer_nic_or_is_held(network: str) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.create("web-1", nics=(LAN,), **GROWS)
+        await bench.call(act_on_vm, "web-1", VmAction.STOP)
+        await bench.back_up()
+        await bench.call(NETWORKS.create, DB)
+        await bench.call(add_nic, "web-1", NicSpec(network=network))
+        ports = bench.vm("web-1").ports
+        await bench.restore()
+        if network == "db":
+            await bench.restore()  # The node's copy now lacks the NIC too.
+            assert "vm_changed_by_restore" in await findings(bench)
+            mac, address = ports[1].mac, bare_address(ports[1].address)
+            with pytest.raises(StateConflict, match=f"NIC {mac} with {address} in network 'db'"):
+                await bench.call(act_on_vm, "web-1", VmAction.START)
+            await bench.call(locate_vm, "web-1", LocateOrder(node=node_of(bench).name))
+            await bench.call(NETWORKS.create, DB)
+            await bench.call(add_nic, "web-1", NicSpec(network="db", mac=mac, address=address))
+        await bench.call(act_on_vm, "web-1", VmAction.START)
+        assert (bench.vm("web-1").ports, links_of(bench)) == (ports, ["up", "up"])
+
+    run(story, nodes=1)
+
+
 def test_a_removed_nic_keeps_its_address_and_goes_at_the_next_stop() -> None:
     async def story(bench: RecoveryBench) -> None:
         vm = await bench.create("web-1", nics=(LAN,), boot=KEEPS_NICS, **GROWS)
@@ -161,17 +192,21 @@ def test_a_change_that_has_not_reached_its_node_is_only_observed(change: str) ->
 
 def test_a_plugged_nic_in_a_network_that_the_backup_lacks_keeps_its_address() -> None:
     async def story(bench: RecoveryBench) -> None:
-        db, nic = NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0"), NicSpec(network="db")
+        nic = NicSpec(network="db")
         await bench.create("web-1", nics=(LAN,), **GROWS)
         await bench.back_up()
-        await bench.call(NETWORKS.create, db)
+        await bench.call(NETWORKS.create, DB)
         await done(bench, await set_nic(bench, link="down"))
         await done(bench, await bench.call(add_nic, "web-1", nic))
         address = bench.vm("web-1").ports[-1].address
         await bench.restore()
 
-        await bench.call(NETWORKS.create, db)
+        await bench.call(NETWORKS.create, DB)
         assert (await bench.create("new", nics=(nic,), **GROWS)).ports[0].address != address
         assert [nic.link for nic in bench.vm("web-1").spec.nics] == ["down"]
+        assert "vm_changed_by_restore" in await findings(bench)
+        await restart(bench)
+        await asyncio.sleep(5)
+        assert "vm_changed_by_restore" not in await findings(bench)
 
     run(story, nodes=1)

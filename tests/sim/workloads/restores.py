@@ -24,7 +24,7 @@ from controlplane.services.revisions import catch_up_with_leader
 from controlplane.services.schemas.restore_review import RestoreConfirmation, RestoreReview
 from controlplane.services.vm.vm_recovery import RecoveryOrder, recover_vms
 from shared.derived.states import VmAction
-from shared.derived.vm_properties import condition, is_deleted, nodes_of, settings_hold
+from shared.derived.vm_properties import condition, data_hold, is_deleted, nodes_of, settings_hold
 from shared.errors import NovacronError
 from shared.model import DEFAULT_TENANT, Power, Vm
 from tests.sim.cluster import SimCluster
@@ -273,7 +273,7 @@ class Restores:
 
 def _needs_attention(vm: Vm) -> bool:
     """Return whether the cluster says that it cannot locate a VM, or lacks a disk or settings."""
-    if settings_hold(vm):
+    if settings_hold(vm) or data_hold(vm):
         return True
     lacks_disk = vm.status.fault is not None and vm.status.fault.code == "disk_missing"
     return lacks_disk or vm.status.unproven is not None or condition(vm, RECOVERED) is not None

@@ -93,6 +93,7 @@ RESTORED = Restored(
     awaits_review=True,
     earlier=((AT, AT),),
     has_removed_node=True,
+    as_of=(1, 4711),
 )
 CLUSTER = Cluster(
     id="cluster-1",

@@ -221,6 +221,7 @@ def test_the_cluster_is_of_the_new_epoch_and_nobody_leads_it_who_lacks_what_hold
     assert (cluster.epoch, cluster.schema_level) == (EPOCH, restored)
     assert cluster.restored is not None
     assert (cluster.restored.backup_at, cluster.restored.recovering) == (BORN, True)
+    assert cluster.restored.as_of == ((1, 500) if level == SCHEMA_LEVEL else None)
 
 
 def test_restore_keeps_other_records_and_unknown_keys() -> None:

@@ -9,6 +9,13 @@ import { ProblemBand } from "../parts/page.js";
 
 /** @import { VmRow } from "../api" */
 
+/** @type {Record<string, string>} */
+const HINTS = {
+  data_unconfirmed:
+    "The VM can then start from its own disks, without any data that you have not copied back.",
+  changes_lost: "The VM stays stopped. You can then repeat these changes, or start without them.",
+};
+
 /** @param {{vm: VmRow, close: () => void}} props */
 export function LocateDialog({ vm, close }) {
   const [node, setNode] = useState("");
@@ -42,10 +49,9 @@ export function LocateDialog({ vm, close }) {
       h(TextField, {
         label: "Current node",
         hint:
-          vm.waits?.code === "data_unconfirmed"
-            ? "The VM can then start from its own disks, without any data that you have not copied back."
-            : "If the guest is running on that node, it keeps running. Otherwise the VM is marked " +
-              "as stopped: make sure that it is not running on a host outside the cluster.",
+          HINTS[vm.waits?.code ?? ""] ??
+          "If the guest is running on that node, it keeps running. Otherwise the VM is marked " +
+            "as stopped: make sure that it is not running on a host outside the cluster.",
         value: node,
         onChange: setNode,
         autofocus: true,

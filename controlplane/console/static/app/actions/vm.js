@@ -116,12 +116,13 @@ async function backUp(vm) {
 }
 
 /**
- * Return the action for a VM whose guest or data another tool has moved; none for other VMs.
+ * Return the action for a VM that another tool has moved, or whose data may be outdated.
  * @param {VmRow} vm
  * @returns {Action[]}
  */
 function locateAction(vm) {
-  if (!["migrated_by_other_tool", "data_unconfirmed"].includes(vm.waits?.code ?? "")) return [];
+  const codes = ["migrated_by_other_tool", "data_unconfirmed", "changes_lost"];
+  if (!codes.includes(vm.waits?.code ?? "")) return [];
   const run = async () => {
     const { LocateDialog } = await loaded(() => import("./locate.js"));
     openDialog((close) => h(LocateDialog, { vm, close }));

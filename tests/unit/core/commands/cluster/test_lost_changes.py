@@ -1,0 +1,156 @@
+"""Tests what a restored VM takes from its record copy, and which lost changes hold it."""
+
+from __future__ import annotations
+
+from datetime import timedelta
+
+import pytest
+from msgspec.structs import replace
+
+from controlplane.commands.cluster.record_copy import RecordCopy, copy_of
+from shared.derived.vm_properties import CHANGES_LOST, DATA_CONFIRMED, data_hold
+from shared.model import (
+    SCHEMA_LEVEL,
+    AttemptState,
+    Condition,
+    DisksBefore,
+    DiskSpec,
+    NicSpec,
+    Power,
+    Vm,
+)
+from shared.parts.attachments import DiskFiles, Port
+from shared.records.volumes import Volume
+from tests.worlds.commands.disks import ROOT
+from tests.worlds.core.restored_world import DOWN, EPOCH, RUNNING, RestoredWorld
+from tests.worlds.core.world import BORN
+
+HOUR = timedelta(hours=1)
+MAC = "52:54:00:00:00:09"
+
+
+class Story(RestoredWorld):
+    """A VM that should run, and has no guest in the backup of revision 1.100."""
+
+    def __init__(self, level: int = SCHEMA_LEVEL) -> None:
+        super().__init__()
+        vm = self.vm(self.running(disks=(ROOT,), nics=()))
+        attempt = replace(vm.status.attempt, state=AttemptState.ENDED)
+        self.put(vm := replace(vm, status=replace(vm.status, attempt=attempt)))
+        self.vm_id, self.copy = vm.id, replace(copy_of(self.state, vm), as_of=(1, 101))
+        self.restore()
+        cluster = self.state.cluster()
+        restored = replace(cluster.restored, as_of=(1, 100))
+        self.put(replace(cluster, restored=restored, schema_level=level))
+        self.root = f"{vm.id}-root.qcow2"
+
+    def settled(self, copy: RecordCopy, *guest: tuple[str, ...]) -> Vm:
+        seen = self.seen("n1", 1, RUNNING if guest else DOWN, disks=guest)
+        self.apply(replace(self.settle_command(self.vm_id, seen), copy=copy))
+        return self.vm(self.vm_id)
+
+    def with_volume(self, pool: str) -> RecordCopy:
+        vm, volume_id = self.copy.vm, self.ids.new("volume")
+        times = {"created_at": BORN, "updated_at": BORN + HOUR}
+        volume = Volume(id=volume_id, name="data", size_gib=1, pool=pool, **times)
+        disk = DiskSpec(name="data", size_gib=1, pool=pool, volume=volume_id)
+        files = (DiskFiles(disk="data", files=(f"{volume_id}.qcow2",)),)
+        spec = replace(vm.spec, disks=(ROOT, disk))
+        vm = replace(vm, spec=spec, disks=replace(vm.disks, change=1, files=files))
+        return replace(self.copy, vm=vm, volumes=(replace(volume, vm=vm.id, disk="data"),))
+
+
+def check_hold(vm: Vm, lacks: str) -> None:
+    assert (bool(data_hold(vm)), vm.spec.power is Power.STOPPED) == (bool(lacks),) * 2
+    assert lacks in data_hold(vm)
+
+
+@pytest.mark.parametrize(
+    ("change", "doubt", "is_held"),
+    [
+        ("revert", "", False),
+        ("revert", "other node", True),
+        ("revert", "other pool", True),
+        ("revert", "changing", True),
+        ("revert", "not finalized", True),
+        # Its node reports the files of these.
+        ("move", "other pool", False),
+        ("attach and detach", "changing", False),
+    ],
+)
+def test_a_revert_that_is_not_taken_holds_the_vm(change: str, doubt: str, is_held: bool) -> None:
+    story = Story(SCHEMA_LEVEL - (doubt == "not finalized"))
+    vm, new = story.copy.vm, f"{story.vm_id}-root+4.qcow2"
+    files = (DiskFiles(disk="root", files=(story.root,) if "attach" in change else (new,)),)
+    disks = replace(vm.disks, change=4, rewound=0 if change == "move" else 4, files=files)
+    changes = {
+        "other pool": {"spec": replace(vm.spec, disks=(replace(ROOT, pool="other"),))},
+        "changing": {"disks_before": DisksBefore(disks=vm.spec.disks, state=vm.disks)},
+    }
+    vm = replace(vm, disks=disks, **changes.get(doubt, {}))
+    found = story.settled(replace(story.copy, vm=vm, node="n2" if doubt == "other node" else "n1"))
+    check_hold(found, "disk 'root'" if is_held else "")
+
+
+@pytest.mark.parametrize("runs", [False, True], ids=["stopped", "running"])
+@pytest.mark.parametrize(
+    ("case", "is_kept", "is_held"),
+    [
+        ("created", True, False),
+        ("attached", True, False),
+        ("newer pool", False, True),
+        ("detached before the backup", False, False),
+    ],
+)
+def test_a_newer_volume_is_kept_or_holds_a_stopped_vm(
+    case: str, is_kept: bool, is_held: bool, runs: bool
+) -> None:
+    story = Story()
+    copy = story.with_volume("other" if case == "newer pool" else "default")
+    (volume,) = copy.volumes
+    if at := {"attached": BORN, "detached before the backup": BORN + 2 * HOUR}.get(case):
+        story.put(replace(volume, vm=None, disk="", updated_at=at))
+    used = () if "detached" in case else ((f"{volume.id}.qcow2",),)
+    found = story.settled(copy, *(((story.root,), *used) if runs else ()))
+    assert (found.spec.disks == copy.vm.spec.disks) == is_kept
+    check_hold(found, "volume 'data'" if is_held and not runs else "")
+
+
+@pytest.mark.parametrize("bridge", ["", "br0"], ids=["known network", "newer network"])
+@pytest.mark.parametrize(
+    ("as_of", "earlier_backup_at", "is_newer"),
+    [
+        ((1, 101), None, True),
+        ((1, 100), None, False),
+        ((2, 5), BORN, True),
+        ((2, 5), BORN - HOUR, False),
+        ((EPOCH, 5), None, False),
+    ],
+)
+def test_nics_of_a_vm_that_has_stayed_stopped_count_if_its_copy_continues_the_backup(
+    as_of, earlier_backup_at, is_newer: bool, bridge: str
+) -> None:
+    story = Story()
+    vm, port = story.copy.vm, Port(network="db", mac=MAC, bridge=bridge)
+    vm = replace(vm, spec=replace(vm.spec, nics=(NicSpec(network="db"),)), ports=(port,))
+    gaps = ((earlier_backup_at, BORN + HOUR),) if earlier_backup_at else ()
+    found = story.settled(replace(story.copy, vm=vm, as_of=as_of, gaps=gaps))
+    assert found.ports == ((port,) if is_newer and not bridge else ())
+    check_hold(found, MAC if is_newer and bridge else "")
+
+
+@pytest.mark.parametrize("runs", [False, True], ids=["stopped", "running"])
+@pytest.mark.parametrize("source", ["backup", "copy"])
+def test_a_hold_outlasts_another_restore_unless_the_guest_runs(source: str, runs: bool) -> None:
+    story = Story()
+    hold = Condition(
+        type=DATA_CONFIRMED, status=False, reason=CHANGES_LOST, message="lacks", since=BORN
+    )
+    copy = story.copy
+    vm = copy.vm if source == "copy" else story.vm(story.vm_id)
+    vm = replace(vm, status=replace(vm.status, conditions=(hold,)))
+    if source == "copy":
+        copy = replace(copy, vm=vm)
+    else:
+        story.put(vm)
+    check_hold(story.settled(copy, *([(story.root,)] if runs else [])), "" if runs else "lacks")
