@@ -16,7 +16,7 @@ from controlplane.cluster_backup.restoration import ACTION, UNDONE_AFTER
 from controlplane.store import keys
 from shared.errors import RecordUnreadable
 from shared.model import Record
-from shared.parts.firewall import FirewallRule, parse_rule
+from shared.parts.firewall import RULES_MAX, FirewallRule, parse_rule
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
@@ -51,6 +51,7 @@ _JOINED_AGAIN = "it was revoked and has joined again: its old certificate may be
 _NODE_REMOVED = "it was removed: if it is listed, confirm it off and remove it again"
 _REMOVE_AGAIN = "it was removed: remove it again"
 _RULES_LOST = "it lacks newer rules: add them again"
+_RULES_WIDER = "it has the backup's rules in place of narrower ones: narrow them again"
 _PEER_RENEWED = "its credential was replaced: link it with a new token"
 _NO_PASSWORD = "the old password is deleted: set a new one if it is needed"
 _FACTOR_LOST = "the new second factor is lost: reset it, and set it up again"
@@ -280,17 +281,21 @@ def _reduced_group(
     """Return a group without its closed ports. A deleted one stays: the backup's NICs need it."""
     if _has(audited, "security_group.delete"):
         doubts.add(_REMOVE_AGAIN)
-    return replace(
-        group,
-        inbound=_reduced_rules(group.inbound, "inbound", audited, doubts),
-        outbound=_reduced_rules(group.outbound, "outbound", audited, doubts),
+    inbound = _reduced_rules(
+        group.inbound, "inbound", RULES_MAX - len(group.outbound), audited, doubts
     )
+    outbound = _reduced_rules(group.outbound, "outbound", RULES_MAX - len(inbound), audited, doubts)
+    return replace(group, inbound=inbound, outbound=outbound)
 
 
 def _reduced_rules(
-    old: tuple[FirewallRule, ...], direction: str, audited: Sequence[AuditRecord], doubts: set[str]
+    old: tuple[FirewallRule, ...],
+    direction: str,
+    limit: int,
+    audited: Sequence[AuditRecord],
+    doubts: set[str],
 ) -> tuple[FirewallRule, ...]:
-    """Return what both a backup's rules and the last audited ones allow."""
+    """Return what both a backup's rules and the last audited ones allow; more only with a doubt."""
     later, changes = list(old), _values(audited, direction + CHANGED_RULES)
     if len(changes) != len(_values(audited, direction)):
         doubts.add(_CUT)  # Release 0.7 has made a change.
@@ -298,20 +303,56 @@ def _reduced_rules(
         assert isinstance(removed, list), "the texts of rules"
         assert isinstance(added, list), "the texts of rules"
         if not set(removed) <= set(map(str, later)):
-            later = _common(old, later)  # The change was made after an earlier restore.
+            later = _common(old, later, limit)  # The change was made after an earlier restore.
         later = [rule for rule in later if str(rule) not in removed]
         later += map(parse_rule, added)
-    kept = _common(old, later)
+    kept = _common(old, later, limit)
+    if not all(_allow(later, rule) for rule in kept):
+        doubts.add(_RULES_WIDER)
     if not all(_allow(kept, rule) for rule in later):
         doubts.add(_RULES_LOST)
     return tuple(kept)
 
 
-def _common(old: Sequence[FirewallRule], later: Sequence[FirewallRule]) -> list[FirewallRule]:
-    """Return the rules of each list that a rule of the other covers."""
-    kept = [rule for rule in old if _allow(later, rule)]
-    narrowed = (rule for rule in dict.fromkeys(later) if _allow(old, rule))
-    return kept + [rule for rule in narrowed if not _allow(kept, rule)]
+def _common(
+    old: Sequence[FirewallRule], later: Sequence[FirewallRule], limit: int
+) -> list[FirewallRule]:
+    """Return rules for all that both lists allow; ``old`` if that takes more than ``limit``."""
+    unchanged = [rule for rule in old if _allow(later, rule)]
+    parts: list[FirewallRule] = []
+    for rule in old:
+        for other in () if rule in unchanged else later:
+            part = _intersection(rule, other, old)
+            if part is not None and not _allow((*unchanged, *parts), part):
+                parts = [*(earlier for earlier in parts if not part.covers(earlier)), part]
+            if len(unchanged) + len(parts) > limit:
+                return list(old)
+    kept = [*unchanged, *parts]
+    return [rule for rule in old if rule in kept] + [rule for rule in kept if rule not in old]
+
+
+def _intersection(
+    rule: FirewallRule, later: FirewallRule, old: Sequence[FirewallRule]
+) -> FirewallRule | None:
+    """Return a rule for what one of the ``old`` rules and a later one both allow; None if nothing.
+
+    A group's addresses are unknown here, and the backup may lack the group or its members. So the
+    old peer stays if either names another group, unless an old rule has the later peer already.
+    """
+    ranges = [ports for ports in (rule.ports, later.ports) if ports]
+    ports = (max(low for low, _ in ranges), min(high for _, high in ranges)) if ranges else None
+    service = _narrower(FirewallRule(protocol=rule.protocol), FirewallRule(protocol=later.protocol))
+    if service is None or (ports and ports[0] > ports[1]):
+        return None
+    ours = replace(rule, protocol=service.protocol, ports=ports)
+    theirs = replace(later, protocol=service.protocol, ports=ports)
+    if theirs.covers(ours) or not (ours.group or theirs.group):
+        return _narrower(ours, theirs)
+    return theirs if _allow((it for it in old if it.group == theirs.group), theirs) else ours
+
+
+def _narrower(one: FirewallRule, other: FirewallRule) -> FirewallRule | None:
+    return one if other.covers(one) else other if one.covers(other) else None
 
 
 def _allow(rules: Iterable[FirewallRule], other: FirewallRule) -> bool:

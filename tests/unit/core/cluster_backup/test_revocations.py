@@ -37,7 +37,7 @@ from controlplane.features.sign_on.commands.providers import DeleteProvider, Set
 from controlplane.store import keys
 from shared.model import NodeState, Record
 from shared.parts.audit import ChainEnd
-from shared.parts.firewall import FirewallRule, parse_rule
+from shared.parts.firewall import RULES_MAX, FirewallRule, parse_rule
 from shared.parts.node_power import as_off
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
@@ -243,7 +243,15 @@ def set_rules(direction: str, text: str) -> ChangeSecurityGroup:
         ("tcp:22 tcp:80", ["tcp:80", "tcp:80 tcp:22"], "tcp:22 tcp:80", False),
         ("tcp:22", ["tcp:22 tcp:80", "tcp:22"], "tcp:22", False),
         ("tcp:22", ["tcp:22 tcp:80"], "tcp:22", True),
-        ("tcp:22", ["tcp:22@10.0.0.0/8 tcp:22@web"], "tcp:22@10.0.0.0/8 tcp:22@web", False),
+        ("tcp:22", ["tcp:22@10.0.0.0/8 tcp:22@::/0"], "tcp:22@10.0.0.0/8 tcp:22@::/0", False),
+        ("tcp:22 tcp:443", ["any@10.0.0.0/8"], "tcp:22@10.0.0.0/8 tcp:443@10.0.0.0/8", True),
+        ("tcp:8000-8080", ["tcp:8010-8090"], "tcp:8010-8080", True),
+        ("tcp:8000-8080", ["tcp:8081-8090 udp:8000"], "", True),
+        ("ping@10.0.0.0/8", ["icmp@10.1.0.0/16"], "ping@10.1.0.0/16", True),
+        ("any@web", ["tcp:22"], "tcp:22@web", True),
+        ("any", ["tcp:22 tcp udp:53"], "tcp udp:53", False),
+        ("any@web tcp:22", ["any@web"], "any@web", False),
+        ("any@web tcp:22@10.0.0.0/8", ["tcp:22@10.0.0.0/8"], "tcp:22@10.0.0.0/8", False),
         ("tcp:22@10.0.0.0/8", ["tcp:22"], "tcp:22@10.0.0.0/8", True),
         ("tcp:22@10.0.0.0/8", ["tcp:22@fd00::/8"], "", True),
         ("any", ["udp:53 ping"], "udp:53 ping", False),
@@ -259,6 +267,44 @@ def test_a_security_group_allows_only_what_it_did_both_in_the_backup_and_last(
     assert records_of(result)[WEB.id] == replace(WEB, **{direction: rules(expected)})
     assert result.revoked == ("rules of security group web of tenant shop",) * (old != expected)
     assert ["lacks newer rules" in doubt for doubt in result.unclear] == [True] * lacks_rules
+
+
+@pytest.mark.parametrize(
+    ("old", "later", "expected"),
+    [
+        ("tcp:5432 tcp:80", "tcp:5432@app tcp:80", "tcp:5432 tcp:80"),
+        ("any", "tcp:5432@app", "tcp:5432"),
+        ("tcp:5432@10.0.0.0/8 tcp:22", "tcp:5432@app", "tcp:5432@10.0.0.0/8"),
+        ("tcp:5432@web", "tcp:5432@app", "tcp:5432@web"),
+        ("tcp:5432@app", "tcp:5432@10.0.0.0/8", "tcp:5432@app"),
+    ],
+)
+@pytest.mark.parametrize("has_app", [False, True])
+def test_a_rule_keeps_its_old_peer_and_is_named_if_that_depends_on_a_groups_members(
+    old: str, later: str, expected: str, has_app: bool
+) -> None:
+    app, backup = replace(WEB, id="group-2", name="app"), (SHOP, replace(WEB, inbound=rules(old)))
+    log = audited((*backup, app), set_rules("inbound", later))
+    result = restored((*backup, app) if has_app else backup, log)
+
+    assert records_of(result)[WEB.id].inbound == rules(expected)
+    (doubt,) = result.unclear
+    assert doubt.startswith("security group web of tenant shop")
+    assert "narrow them again" in doubt
+
+
+@pytest.mark.parametrize(("outbound", "count"), [("", RULES_MAX), ("any", 10)])
+def test_a_group_keeps_the_backups_rules_if_the_common_ones_are_too_many(
+    outbound: str, count: int
+) -> None:
+    ports = rules(" ".join(f"tcp:{port}" for port in range(1, 11)))
+    subnets = " ".join(f"any@10.{number}.0.0/16" for number in range(RULES_MAX // 10))
+    backup = (SHOP, replace(WEB, inbound=ports, outbound=rules(outbound)))
+    result = restored(backup, audited(backup, set_rules("inbound", subnets)))
+
+    inbound = records_of(result)[WEB.id].inbound
+    assert (len(inbound), inbound == ports) == (count, bool(outbound))
+    assert ("narrow them again" in result.unclear[0]) == bool(outbound)
 
 
 def test_a_port_that_was_closed_after_a_restore_stays_closed_in_the_next() -> None:
