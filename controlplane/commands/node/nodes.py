@@ -29,6 +29,7 @@ from controlplane.commands.upgrade import (
     has_level,
     require_level,
 )
+from shared.derived.maintenance import UPDATE_FOUND
 from shared.derived.problems import named
 from shared.errors import StateConflict, Unauthenticated
 from shared.journals.fencing import PoolFenceJournal
@@ -239,11 +240,12 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
                     f"a maintenance run is updating node {node.name!r}, and decides on its "
                     "fencing: wait for it to finish"
                 )
+        reason = _with_start_ban(node, self.reason) if self.cordoned else self.reason
         if node.maintenance is not None and node.maintenance.cordon_reason is not None:
             if not self.cordoned:
                 uncordon_marked(transaction, node, self.by)
                 return node.id
-            transaction.put(node := with_later_cordon(node, self.reason, hands_off=self.hands_off))
+            transaction.put(node := with_later_cordon(node, reason, hands_off=self.hands_off))
         verb = "cordoned" if self.cordoned else "uncordoned"
         adds_hands_off = self.cordoned and self.hands_off and not node.hands_off
         if adds_hands_off:
@@ -252,7 +254,7 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
         is_so = node.cordoned is self.cordoned and (
             not self.cordoned or hands_off is node.hands_off
         )
-        if is_so and (not self.cordoned or self.reason in ("", node.cordon_reason)):
+        if is_so and (not self.cordoned or reason in ("", node.cordon_reason)):
             return node.id
         for operation in transaction.operations_on(node.id):
             if not self.cordoned and isinstance(operation.saga, DrainJournal):
@@ -284,7 +286,7 @@ class SetCordon(Struct, frozen=True, kw_only=True, tag="set_cordon"):
             node,
             self.by,
             cordoned=self.cordoned,
-            reason=self.reason or (node.cordon_reason if self.cordoned else ""),
+            reason=reason or (node.cordon_reason if self.cordoned else ""),
             hands_off=hands_off,
         )
         return node.id
@@ -411,7 +413,15 @@ def _cordoned(
     transaction: Transaction, node: Node, by: Author, reason: str, *, hands_off: bool
 ) -> Node:
     """Return a node with a cordon. Only another reason gives an existing one a new author."""
+    reason = _with_start_ban(node, reason)
     is_new = not node.cordoned or reason != node.cordon_reason
     if is_new and has_level(transaction, REVIEW_LEVEL):
         node = replace(node, cordoned_by=by.principal)
     return replace(node, cordoned=True, cordon_reason=reason, hands_off=hands_off)
+
+
+def _with_start_ban(node: Node, reason: str) -> str:
+    """Return a cordon's new reason with the old one's ban on starts: only an uncordon lifts it."""
+    is_banned = node.cordoned and UPDATE_FOUND in node.cordon_reason
+    is_dropped = is_banned and reason and UPDATE_FOUND not in reason
+    return f"{reason}; {UPDATE_FOUND}" if is_dropped else reason

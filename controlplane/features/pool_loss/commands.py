@@ -72,7 +72,7 @@ class OpenPoolFence(Struct, frozen=True, kw_only=True):
         is_open = any(op.kind == POOL_FENCE for op in transaction.operations_on(node.id))
         if is_open or node.pool_loss is None or node.pool_loss.next_try is None:
             return
-        if node.cordon_reason == RESET_FOR_A_POOL:
+        if node.cordon_reason.startswith(RESET_FOR_A_POOL):
             retry = transaction.now + RETRY_AFTER
             _change_loss(transaction, node.id, hold=rules.WAS_RESET, next_try=retry)
             return
@@ -192,7 +192,7 @@ def begin_reset(seen: Node, pools: list[str], *, by_device: bool) -> Effect:
         means = "power devices" if by_device else "watchdog"
         reason = f"its {means} will reset it: it has lost {rules.describe(pools, stalled)}"
         transaction.event("node.pool_fencing", node.id, LEADER, name=node.name, reason=reason)
-        if node.cordon_reason != RESET_FOR_A_POOL:
+        if not node.cordon_reason.startswith(RESET_FOR_A_POOL):
             put_cordon(transaction, node, LEADER, cordoned=True, reason=RESET_FOR_A_POOL)
         return _with(
             operation,

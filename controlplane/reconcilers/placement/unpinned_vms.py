@@ -154,7 +154,7 @@ class SeekOtherNodes:
             return f"{node.name} cannot run guests ({'; '.join(one.why for one in node.faults)})"
         if node.id in nodes_that_failed(vm, now):
             return f"{node.name} has failed to start it"
-        if keeps_reservation(vm) and node.cordon_reason != RESET_FOR_A_POOL:
+        if keeps_reservation(vm) and not node.cordon_reason.startswith(RESET_FOR_A_POOL):
             return ""
         if node.cordoned:
             return f"{node.name} is cordoned"

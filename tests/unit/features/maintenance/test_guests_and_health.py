@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_update import RecordFoundUpdate
 from controlplane.commands.node.maintenance import UNVERIFIED
+from controlplane.commands.node.nodes import SetCordon, put_cordon
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.features.maintenance import health
 from controlplane.features.maintenance.guests import Fate, fate_of
@@ -86,6 +87,33 @@ def test_found_update_bans_starts_by_a_cordon_while_no_mark_may_be_written(earli
     assert "novacron node uncordon" in start_ban(None, node, vm)
     assert (node.maintenance, node.hands_off) == (None, True)
     assert node.cordon_reason == UPDATE_FOUND + f" (before: {earlier})" * bool(earlier)
+
+
+def test_found_update_bans_starts_under_any_later_reason_until_the_uncordon() -> None:
+    class CordonForFault:
+        def decide(self, transaction: Any) -> None:
+            put_cordon(transaction, world.node(), LEADER, cordoned=True, reason="fault")
+
+    def cordon(reason: str, cordoned: bool = True) -> None:
+        world.apply(SetCordon(node_id=world.node_id, cordoned=cordoned, reason=reason, by=LEADER))
+
+    world = CoreWorld()
+    vm = world.vm(world.running())
+    world.state.put(Cluster(id="c", cell=CELL, created_at=BORN, schema_level=TOPOLOGY_LEVEL), 1)
+    world.apply(RecordFoundUpdate(node_id=world.node_id, boot_id="boot", by=LEADER))
+
+    cordon("still updating")
+    assert world.node().cordon_reason == f"still updating; {UPDATE_FOUND}"
+    events = len(world.events())
+    for reason in ("still updating", "", world.node().cordon_reason):
+        cordon(reason)
+    assert len(world.events()) == events
+    world.apply(CordonForFault())
+    assert start_ban(None, world.node(), vm)
+
+    cordon("", cordoned=False)
+    cordon("fans")
+    assert not start_ban(None, world.node(), vm)
 
 
 @pytest.mark.parametrize(("own", "replica_boot"), [(("192.0.2.9",), "boot-2"), ((), "boot-1")])
