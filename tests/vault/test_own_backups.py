@@ -155,11 +155,15 @@ async def test_the_audit_archive_is_sent_once_and_comes_back_as_the_manual_says(
 
 
 async def test_the_ledger_comes_back_as_the_manual_says(place: Path) -> None:
-    it, world = OwnBackups(), LedgerWorld()
+    """The days are sent twice, the second time without a VM, as if they were closed again."""
+    it, world, restored = OwnBackups(), LedgerWorld(), LedgerWorld()
     await it.plan("used")
-    await world.lead(world.a)
-    world.go_to(42)
-    await world.lead(world.a)
+    world.running()
+    for cluster in (world, restored):
+        await cluster.lead(cluster.a)
+        cluster.go_to(42)
+        await cluster.lead(cluster.a)
+    assert world.a.files.files != restored.a.files.files
     with running_vault(place, Certificates(place)) as vault:
         make = MakeTarget(target=it.target().id, url=str(place / "target"))
         passphrase = vault.call(make, TargetMade).passphrase
@@ -168,9 +172,9 @@ async def test_the_ledger_comes_back_as_the_manual_says(place: Path) -> None:
             answer = Accepted if isinstance(request, KeepFile) else FileRead
             return await asyncio.to_thread(vault.call, request, answer)
 
-        await BackUpLedger(
-            term_parts(state=it.world.state, vaults=call), world.a.ledger
-        ).reconcile()
+        term = term_parts(state=it.world.state, vaults=call)
+        for cluster in (world, restored):
+            await BackUpLedger(term, cluster.a.ledger).reconcile()
 
     await asyncio.to_thread(extract_as_in, "ledger.md", place, passphrase)
     back = LedgerFolder(place)

@@ -1,8 +1,9 @@
 """Copies the archive of audit records and the ledger's days to each target that a plan uses.
 
 The control plane's backups have only the recent part of both. Files are sent oldest first, so a
-target that has one has all before it. Each is a kind of its own for the vault: only a later version
-of the same file displaces it, and a replica that lacks old files deletes none.
+target that has one has all before it, except those that were unavailable then. Each is a kind of
+its own for the vault: only a later version of the same file displaces it, and a replica that lacks
+old files deletes none.
 """
 
 from __future__ import annotations
@@ -13,6 +14,8 @@ from abc import ABC, abstractmethod
 from collections.abc import Sequence
 from datetime import date
 from typing import Generic, TypeVar
+
+from msgspec.structs import replace
 
 from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL, KEEP_LIMIT_S
 from controlplane.ports.ledger import LedgerReader
@@ -26,6 +29,9 @@ from shared.records.backups import BackupTarget, Vault
 log = logging.getLogger(__name__)
 
 Key = TypeVar("Key")
+# A new leader does not know which files were passed over, and a vault can only read one back
+# whole. So a pass checks this many old files in a target: a year of the ledger in two days.
+CHECKS_PER_PASS = 50
 
 
 class _BackUpFiles(ABC, Generic[Key]):
@@ -35,6 +41,8 @@ class _BackUpFiles(ABC, Generic[Key]):
 
     def __init__(self, term: TermParts) -> None:
         self._term = term
+        # By a target's id, the files that it is known to have.
+        self._stored: dict[str, set[Key]] = {}
 
     @abstractmethod
     async def _keys(self) -> Sequence[Key]:
@@ -42,7 +50,7 @@ class _BackUpFiles(ABC, Generic[Key]):
 
     @abstractmethod
     async def _request(self, target: BackupTarget, key: Key) -> KeepFile | None:
-        """Return the request that stores a file; None if it is lost, and may displace none."""
+        """Return the request that stores a file; None if no intact copy is at hand."""
 
     async def reconcile(self) -> None:
         keys = await self._keys()
@@ -55,19 +63,37 @@ class _BackUpFiles(ABC, Generic[Key]):
                 log.warning("the %s is not backed up to %s: %s", self.name, target.name, error)
 
     async def _send(self, vault: Vault, target: BackupTarget, keys: Sequence[Key]) -> None:
-        missing = []
+        """Send the files after the newest stored one, and then those that were passed over."""
+        stored, missing = self._stored.setdefault(target.id, set()), []
         for key in reversed(keys):
+            stored.discard(key)  # It may have grown.
             if (file := await self._request(target, key)) is None:
                 continue
-            try:
-                read = ReadFile(target=target.id, kind=file.kind, name=file.name)
-                await self._term.vaults(vault, read, KEEP_LIMIT_S)
+            if await self._has(vault, file):
+                stored.add(key)
                 break
-            except NotFound:
-                missing.append(key)
+            missing.append(key)
         for key in reversed(missing):
             if file := await self._request(target, key):
                 await self._term.vaults(vault, file, KEEP_LIMIT_S)
+                stored.add(key)
+        limit = len(stored) + CHECKS_PER_PASS
+        for key in reversed(keys):
+            if len(stored) < limit and key not in stored:
+                if (file := await self._request(target, key)) is None:
+                    continue
+                if not await self._has(vault, file):
+                    # Another replica's version of an old file may be the better one.
+                    await self._term.vaults(vault, replace(file, keep=KEEP_ALL), KEEP_LIMIT_S)
+                stored.add(key)
+
+    async def _has(self, vault: Vault, file: KeepFile) -> bool:
+        read = ReadFile(target=file.target, kind=file.kind, name=file.name)
+        try:
+            await self._term.vaults(vault, read, KEEP_LIMIT_S)
+        except NotFound:
+            return False
+        return True
 
 
 class BackUpAuditArchive(_BackUpFiles[int]):

@@ -8,7 +8,9 @@ from msgspec.structs import replace
 from controlplane.cluster_backup.file import BackupFile
 from controlplane.cluster_backup.format import BackupWriter, Header
 from controlplane.commands.transaction import Transaction
+from controlplane.features.backups.reconcilers import archived_files
 from controlplane.features.backups.reconcilers.archived_files import BackUpLedger
+from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL
 from controlplane.features.ledger.checks import check_ledger
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.ports.ledger import LedgerReader
@@ -164,6 +166,36 @@ def restore(world, backup_hours):
         replica.restart()
 
 
+async def test_a_day_that_was_closed_again_is_replaced_only_on_all_replicas_at_once(world):
+    originals = dict(world.a.files.files)
+    for name in "abc":
+        world.lose_disk(name)
+    world.go_to(70)
+    restore(world, backup_hours=1)
+    for hours in (70, 70 + 7 * 24):
+        world.go_to(hours)
+        await world.lead(world.a)
+    await world.copy_and_trim()
+    again = dict(world.a.files.files)
+    assert all(again[closed] != data for closed, data in originals.items())
+
+    async def copy_to(*replicas):
+        for replica in replicas:
+            replica.files.files |= originals
+            replica.restart()
+        for replica in replicas:
+            await replica.keep.reconcile()
+
+    await world.b.keep.reconcile()
+    await copy_to(world.a)
+    assert world.a.files.files == again
+
+    await copy_to(*world.replicas.values())
+    assert world.a.files.files == again | originals
+    assert [closed.gaps for closed in (await world.a.days())[:3]] == [(), (), ()]
+    assert world.a.ledger.faults().missing == (day(2),)
+
+
 async def test_days_that_were_closed_after_the_backup_stay_as_they_are(world):
     before = dict(world.a.files.files)
     world.go_to(80)
@@ -240,16 +272,21 @@ async def test_a_refused_command_leaves_nothing_in_the_note(world):
     assert not transaction.prepare(world.state.last_seq)
 
 
-async def test_each_day_reaches_a_target_once_and_none_is_passed_over(world):
+async def with_a_target():
+    """Return backups whose vault has what was sent to it, and the parts of a term."""
     backups = OwnBackups()
     await backups.plan("used")
-    term = term_parts(state=backups.world.state, vaults=backups.vault)
 
     def lacks(request):
         is_missing = isinstance(request, ReadFile) and request.kind not in backups.kinds()
         return NotFound(request.name) if is_missing else None
 
     backups.vault.refuses = lacks
+    return backups, term_parts(state=backups.world.state, vaults=backups.vault)
+
+
+async def test_each_day_reaches_a_target_once_and_none_is_passed_over(world):
+    backups, term = await with_a_target()
 
     async def sent_by(replica):
         await BackUpLedger(term, replica.ledger).reconcile()
@@ -265,3 +302,30 @@ async def test_each_day_reaches_a_target_once_and_none_is_passed_over(world):
     days = [(f"{closed}.ledger", data) for closed, data in world.a.files.files.items()]
     assert await sent_by(world.b) == days
     assert await sent_by(world.a) == days
+
+
+@pytest.mark.parametrize("is_new_term", [False, True])
+async def test_a_day_that_only_an_absent_replica_had_is_sent_later(world, monkeypatch, is_new_term):
+    monkeypatch.setattr(archived_files, "CHECKS_PER_PASS", 1)
+    backups, term = await with_a_target()
+    for name in "bc":
+        world.lose_disk(name)
+    world.b.files.files |= {day(number): world.a.files.files[day(number)] for number in (1, 2)}
+    world.a.is_up = False
+    loop = BackUpLedger(term, world.b.ledger)
+    await loop.reconcile()
+    assert len(backups.sent()) == 2
+
+    world.a.is_up = True
+    await world.b.keep.reconcile()
+    if is_new_term:
+        loop = BackUpLedger(term, world.a.ledger)
+        await loop.reconcile()
+        assert len(backups.sent()) == 2
+    await loop.reconcile()
+    assert [file.name for file in backups.sent()] == [f"{day(n)}.ledger" for n in (1, 2, 0)]
+    assert backups.sent()[-1].keep == KEEP_ALL
+
+    asked = len(backups.vault.asked)
+    await loop.reconcile()
+    assert len(backups.vault.asked) == asked + 1
