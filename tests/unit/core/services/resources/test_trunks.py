@@ -16,6 +16,7 @@ from shared.messages.foreign_domains import ForeignNic
 from shared.parts.attachments import BridgeFacts
 from shared.parts.ovn import UplinkFacts
 from shared.records.networks import Network
+from tests.source_tree import text
 from tests.worlds.api.tenant_world import OVN
 from tests.worlds.api.world import SYSTEM, new_vm
 from tests.worlds.commands.adoption_commands import domain
@@ -210,3 +211,9 @@ async def test_trunk_waits_for_the_finalized_upgrade(world: OvnApiWorld) -> None
     assert (refused["code"], "CreateNetwork" in world.sent) == ("upgrade_unfinished", False)
     with pytest.raises(UpgradeUnfinished):
         world.apply(CreateNetwork(network=replace(network, id="", name="new"), by=SYSTEM))
+
+
+def test_console_names_the_limit_of_dropping_tags_and_the_command_for_the_rest() -> None:
+    source = text("controlplane/console/static/app/pages/networks/networks.js")
+    assert f"at most {networks.VMS_AT_ONCE} VMs" in source
+    assert "novacron network set ${quoted(name)} --drop-tags" in source

@@ -174,7 +174,8 @@ function setDns({ id, name, dns }) {
 /** @param {NetworkView} network */
 function dropTags({ id, name }) {
   const label = "Drop the VLAN tags of its NICs";
-  const hint = "cannot be undone; existing NICs of the tenant default keep passing tags";
+  const rest = `novacron network set ${quoted(name)} --drop-tags`;
+  const hint = `cannot be undone; existing NICs of the tenant default keep passing tags. This changes at most 50 VMs: for each further 50, run ${rest}`;
   openForm({
     title: `VLAN tags of ${name}`,
     verb: "Save",
