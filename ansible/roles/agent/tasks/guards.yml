@@ -18,6 +18,19 @@
     mode: "0644"
   loop: "{{ agent_guards_shipped.results | selectattr('stat.exists') | map(attribute='item') | list }}"
 
+- name: Check for guards that this version lacks
+  ansible.builtin.stat:
+    path: /etc/systemd/system/{{ item }}
+  loop: "{{ agent_guards_shipped.results | rejectattr('stat.exists') | map(attribute='item') | list }}"
+  register: agent_guards_left
+
+# Without its unit file, a guard would no longer stop with the agent.
+- name: Stop guards after a rollback
+  ansible.builtin.systemd_service:
+    name: "{{ item }}"
+    state: stopped
+  loop: "{{ agent_guards_left.results | selectattr('stat.exists') | map(attribute='item') | list }}"
+
 - name: Remove guards after a rollback
   ansible.builtin.file:
     path: /etc/systemd/system/{{ item }}
