@@ -33,7 +33,7 @@ FLAKY_LOGS = Path(".cache/flaky")
 WORKERS_MAX = 4
 # With one of these options, or with a path, the arguments go to a single pytest process.
 _PYTEST_SELECTION = re.compile(
-    r"--(long|machines|collect-only|co)|--(shard|resume|account)(=.*)?|-[km].*|tests/.*"
+    r"--(long|machines|collect-only|co)|--(shard|account)(=.*)?|-[km].*|tests/.*"
 )
 
 
@@ -44,8 +44,8 @@ def parser() -> argparse.ArgumentParser:
         description="Run the default suite: all unit tests, a slice of the simulation, and one "
         "path through each real component.",
         epilog="Other options go to pytest; -x stops all workers. With a path, -k, -m, --long, "
-        "--machines, --shard I/N or --resume FILE, one pytest process runs that selection of all "
-        "tests. --machines also takes --debian 12 and --keep-machines.",
+        "--machines or --shard I/N, one pytest process runs that selection of all tests. "
+        "--machines also takes --debian 12 and --keep-machines.",
     )
     suite = parser.add_mutually_exclusive_group()
     suite.add_argument("--quick", action="store_true", help="tests without libvirt, QEMU or etcd")
@@ -65,6 +65,9 @@ def parser() -> argparse.ArgumentParser:
         help="the default suite, then as much of --full as fits into TIME, such as 30m or 90s",
     )
     parser.add_argument("--list", action="store_true", help="print the selection; run nothing")
+    parser.add_argument(
+        "--resume", metavar="FILE", help="list the passed tests there, and leave out those it has"
+    )
     parser.add_argument("--record-times", action="store_true", help="update tests/suite/times.txt")
     # The time that ./dev has spent on installing, which counts against the budget.
     parser.add_argument("--spent", type=float, default=0.0, help=argparse.SUPPRESS)
@@ -75,10 +78,12 @@ def main(words: list[str]) -> int:
     started_at, root = time.monotonic(), Path.cwd()
     arguments, options = parser().parse_known_args(words)
     marks = ["-m", selection.QUICK_MARKS] if arguments.quick else []
+    if arguments.resume:
+        options.append(f"--resume={arguments.resume}")
     if any(map(_selects_tests, options)):
         _exec_pytest(arguments, [*marks, *options])
-    if arguments.quick and arguments.record_times:
-        parser().error("--quick runs parts of modules, so its times cannot be recorded")
+    if (arguments.quick or arguments.resume) and arguments.record_times:
+        parser().error("--quick and --resume run parts of modules, so no times can be recorded")
     stages = _stages(arguments, root)
     targets = [target for stage in stages for target in stage]
     if arguments.list or not targets:
@@ -106,8 +111,8 @@ def main(words: list[str]) -> int:
         _print_left_out(runner, root, times)
     if runner.is_cancelled:
         return 128 + signal.SIGINT
-    # A module without a time may have only long tests.
-    has_run = runner.results or (arguments.untimed and runner.measured)
+    # A module without a time may have only long tests, and a resumed run may have none left.
+    has_run = runner.results or ((arguments.untimed or arguments.resume) and runner.measured)
     return 1 if runner.failures or not has_run else 0
 
 

@@ -103,6 +103,16 @@ def test_passing_suite_succeeds_and_records_its_times(tree, tmp_path):
     assert 0 < seconds != 100
 
 
+def test_resumed_suite_runs_only_what_has_not_passed(tree, tmp_path):
+    tree(test_a=PASSES + FAILS)
+    # The plugin that keeps the list, which this tree lacks.
+    words = ("--full", "--resume", "passed", "-p", "tests.conftest")
+    (tmp_path / "passed").write_text("tests/test_a.py::test_fails\n")
+    assert dev_test(*words).stdout.splitlines()[-1] == "1 passed, 0 failed, 0 skipped"
+    done = dev_test(*words)
+    assert (done.returncode, done.stdout.splitlines()[-1]) == (0, "0 passed, 0 failed, 0 skipped")
+
+
 def test_untimed_run_records_only_the_missing_times(tree, tmp_path):
     tree(test_timed=(FAILS, 100))
     (tmp_path / "tests/test_new.py").write_text(
