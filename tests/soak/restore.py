@@ -27,7 +27,7 @@ def lose_and_restore(cell: Cell) -> None:
 
 
 def review(cell: Cell) -> None:
-    """Recover the newer VMs, note the retained files, and confirm."""
+    """Recover the newer VMs, end the holds of others, note the retained files, and confirm."""
     cluster = cell.api.cluster
 
     def recovering() -> list[str]:
@@ -42,6 +42,10 @@ def review(cell: Cell) -> None:
 
     cell.require(recovering)
     cell.require(unrecovered, limit_s=60)
+    for vm in cell.vms():
+        for hold in (it for it in vm.status.conditions if it.reason == "changes_lost"):
+            cell.history.note(f"{vm.name} is held: {hold.message}", "VMs held by a restore")
+            cell.api.vms.locate(vm.id, node=vm.status.node)
     cell.retained.update(file.name for file in cluster.get_restore_review_files().items)
     cell.history.note(f"the restore has retained {sorted(cell.retained)}")
     cluster.confirm_restore()
