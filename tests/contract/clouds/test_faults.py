@@ -129,7 +129,7 @@ async def test_wrong_key_fails_whatever_the_environment_has(
         async with processes(site.settings) as providers:
             with pytest.raises(CloudNotAsked, match="the login failed"):
                 await providers.api(replace(site.account, key=site.wrong_key)).instances()
-            assert [worker.environ() for worker in workers()] == [{}]
+            assert [list(worker.environ()) for worker in workers()] == [["PYTHONPATH"]]
         assert other.requests == []
 
 
