@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import time
 
 from sdk.views.vm import VmView
@@ -86,9 +87,10 @@ def _tend(cell: Cell, vm: VmView, resets: dict[str, float]) -> str:
     if vm.status.phase != "Running" or vm.status.left_on or vm.live_change:
         return f"is not settled: {vm.status}"
     silent_s = now - max(known.wrote_at, resets.setdefault(vm.id, now))
-    if silent_s > SPOILED_AFTER_S and cell.lab.has_migrated(vm.id) and not known.is_asked:
+    if silent_s > SPOILED_AFTER_S and cell.lab.has_migrated(vm.id):
         _reset(cell, vm, "is silent")
-        resets[vm.id] = now
+        # Only once: its boot may be slow, and emulation does not explain a second silence.
+        resets[vm.id] = math.inf
     return "does not write" if now - known.wrote_at > WRITE_WITHIN_S else ""
 
 
