@@ -36,6 +36,8 @@ state_dir = "{state}"
 class LabVault(Struct, frozen=True, kw_only=True):
     name: str = "v1"
     address: str = VAULT_ADDRESS
+    # Further lines of its configuration.
+    settings: str = ""
 
     @property
     def directory(self) -> Path:
@@ -97,4 +99,5 @@ class LabVault(Struct, frozen=True, kw_only=True):
         write_etc(self.directory, "novacron-vault", VAULT_UID, self.directory)
         self.config_file.write_text(
             CONFIG.format(name=self.name, address=self.address, port=VAULT_PORT, state=state)
+            + self.settings
         )

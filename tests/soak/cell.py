@@ -20,6 +20,7 @@ from tests.lab.cluster import Lab, LabPlan
 from tests.lab.nodes import LightNode
 from tests.lab.own_network import own_network
 from tests.lab.runtime import Release
+from tests.lab.vault import LabVault
 from tests.soak import guest
 from tests.soak.history import Failed, History
 from tests.soak.ledger import Ledger
@@ -50,6 +51,8 @@ class SoakLab(Lab):
 
     def __init__(self, history: History, bug: Bug | None) -> None:
         super().__init__(PLAN, history.note)
+        # By default, a vault would refuse to delete any backup of a run.
+        self.vault = LabVault(settings="min_age_days = 0\n")
         self.ledger = Ledger(history, self.has_migrated)
         self.disturbed_until: dict[str, float] = {}
         self._history = history
