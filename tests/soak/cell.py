@@ -67,8 +67,10 @@ class SoakLab(Lab):
         self._lose_guests(self.node(name))
 
     def _lose_guests(self, node: LightNode) -> None:
-        for file in node.directory.glob("run/libvirt/qemu/vm-*.pid"):
-            self.ledger.guest(file.stem).lost_node = True
+        """A VM that is about to be restarted has no QEMU, but can lose its disks as well."""
+        for place in ("run/libvirt", "etc-libvirt"):
+            for file in node.directory.glob(f"{place}/qemu/vm-*.xml"):
+                self.ledger.guest(file.stem).lost_node = True
 
     def has_migrated(self, vm_id: str) -> bool:
         for file in layout.STATE_DIR.glob(f"nodes/*/run/libvirt/qemu/{vm_id}.pid"):

@@ -19,6 +19,8 @@ from tests.soak.history import History
 DOUBLE_TURNS, DOUBLE_WITHIN_S = 6, 5.0
 # Not counting the time of faults that can stall a guest.
 PAUSE_MAX_S = 45.0
+# A busy machine may read a guest's last line so long after it was printed.
+READ_LAG_S = 20.0
 
 
 class Block(NamedTuple):
@@ -39,6 +41,7 @@ class Guest:
 
     ``rewinds``: requests may take its disk back to these blocks. ``doubted``: a boot after the loss
     of a node found only this block, which a start from a standby copy may explain.
+    ``doubted_at``: when the guest had last written before that boot.
     """
 
     name: str
@@ -51,6 +54,7 @@ class Guest:
     has_panicked: bool = False
     rewinds: Floor = ()
     doubted: Block | None = None
+    doubted_at: float = 0.0
     trail: list[tuple[float, Floor]] = field(default_factory=lambda: [(0.0, (EMPTY,))])
     turns: list[tuple[float, tuple[str, int]]] = field(default_factory=list)
 
@@ -128,6 +132,14 @@ class Ledger:
             guest.last, guest.wrote_at = block, at
             guest.trail.append((at, (block, *guest.rewinds)))
 
+    def explain_loss(self, vm_id: str, missing: tuple[float, float] | None) -> None:
+        """End a doubt with the period whose changes the VM's last failover has lost, if any."""
+        guest = self.guest(vm_id)
+        is_this_loss = missing is not None and missing[1] > guest.doubted_at - READ_LAG_S
+        if not (is_this_loss and self.descends(guest.doubted, guest.floor_at(missing[0]))):
+            self._fail(guest, f"has lost blocks: it found {guest.doubted}, and may miss {missing}")
+        guest.doubted = None
+
     def complained(self, vm_id: str, boot: int, text: str) -> None:
         guest = self.guest(vm_id)
         if boot in self._parents and self.has_migrated(vm_id):
@@ -171,7 +183,7 @@ class Ledger:
         if self.descends(found, (guest.last, *guest.rewinds)):
             return
         if guest.lost_node and guest.doubted is None:
-            guest.doubted = found
+            guest.doubted, guest.doubted_at = found, guest.wrote_at
         else:
             self._fail(guest, f"has lost blocks: it found {found}, after it wrote {guest.last}")
 

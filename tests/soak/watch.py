@@ -33,18 +33,17 @@ class Watch:
         cell = self._cell
         while not self.ended.wait(FAILOVER_PERIOD_S):
             for vm_id, guest in list(cell.ledger.guests.items()):
-                if (found := guest.doubted) is None:
+                if guest.doubted is None:
                     continue
                 with contextlib.suppress(ClientError):
                     start = cell.api.vms.get(vm_id, latest=True).status.standby_start
-                    floor = (
-                        guest.floor_at(start.missing_from.timestamp() - SLACK_S) if start else ()
-                    )
                     text = f"{guest.name} has lost the changes since {start and start.missing_from}"
                     cell.history.note(text, "starts from a standby copy")
-                    if not cell.ledger.descends(found, floor):
-                        cell.history.fail(f"{guest.name} has lost blocks up to {floor}", guest.name)
-                    guest.doubted = None
+                    missing = start and (
+                        start.missing_from.timestamp() - SLACK_S,
+                        start.missing_until.timestamp(),
+                    )
+                    cell.ledger.explain_loss(vm_id, missing)
 
     def check_processes(self) -> None:
         """Fail if a VM had two QEMUs, and the newer one was no destination of a migration."""

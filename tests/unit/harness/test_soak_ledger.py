@@ -82,6 +82,18 @@ def test_blocks_that_a_lost_node_has_taken_await_an_explanation(story):
     assert (story.guest.doubted, story.history.failure) == (Block(1, 7), "")
 
 
+@pytest.mark.parametrize(
+    ("missing", "fails"), [((7, 12), False), ((8, 12), True), ((7, -30), True), (None, True)]
+)
+def test_only_the_stated_loss_of_this_failover_explains_them(story, missing, fails):
+    story.guest.lost_node = True
+    story.boot(Block(1, 7))
+
+    story.ledger.explain_loss(VM, missing)
+
+    assert (story.guest.doubted, "has lost blocks" in story.history.failure) == (None, fails)
+
+
 def test_a_disk_from_before_a_revert_does_not_count_for_its_higher_numbers(story):
     story.ledger.may_stop(VM, 11, story.guest.floor_at(3))
     story.boot(Block(1, 3))
