@@ -4,14 +4,17 @@ from __future__ import annotations
 
 import collections
 import contextlib
+import json
 import re
 import time
+from collections.abc import Iterator
 from pathlib import Path
 
 from agent.hypervisor.pools import MARKER
 from agent.hypervisor.standbys import CAPTURE_PREFIX
 from agent.standby.staged_files import ABANDONED_AFTER_S
 from tests.lab import ovn_node, state
+from tests.lab.commands import run
 from tests.lab.layout import LOG_DIR
 from tests.lab.nodes import POOLS as DIRECTORIES
 from tests.lab.nodes import LightNode
@@ -93,12 +96,15 @@ class Leftovers:
 
     def _remains(self) -> list[str]:
         files = [name for name in self._cell.ceph.images() if ".qcow2" in name]
-        found = []
+        found, retained = [], set(self._cell.retained)
         for node in self._lab.nodes:
             link = self._lab.link
             root = f"/proc/{link.pid_of(state.anchor_program(node.name))}/root"
             for pool in (LOCAL, SHARED, CONSOLE_POOL):
-                files += (path.name for path in Path(root + DIRECTORIES[pool]).iterdir())
+                paths = list(Path(root + DIRECTORIES[pool]).iterdir())
+                files += (path.name for path in paths)
+                for path in (path for path in paths if path.name in self._cell.retained):
+                    retained.update(_backing_files(path))
             ports = ovn_node.vsctl(node, "list-ports", "br-int").split()
             descriptors = Path(f"/proc/{link.pid_of(state.virtlockd_program(node.name))}/fd")
             kinds = {
@@ -110,8 +116,18 @@ class Leftovers:
                 "processes": list(_processes(node) - self._idle[node.name]),
             }
             found += (f"{node.name} has the {kind} {left}" for kind, left in kinds.items() if left)
-        unexpected = set(files) - self._cell.retained - {MARKER, "lost+found"}
+        unexpected = set(files) - retained - {MARKER, "lost+found"}
         return found + [f"{name} is left in a pool" for name in sorted(unexpected)]
+
+
+def _backing_files(path: Path) -> Iterator[str]:
+    """Yield the names of the files below a qcow2 file in its directory, which it keeps alive."""
+    while path.suffix == ".qcow2" and path.exists():
+        info = json.loads(run("qemu-img", "info", "--force-share", "--output=json", str(path)))
+        if "backing-filename" not in info:
+            return
+        path = path.with_name(Path(info["backing-filename"]).name)
+        yield path.name
 
 
 def _processes(node: LightNode) -> collections.Counter[str]:
