@@ -23,6 +23,7 @@ from agent.files.stopped_vms import StoppedVmFiles
 from agent.guest.console_streams import ConsoleStreams, DialConsole
 from agent.guest.monitor import GuestMonitor
 from agent.guest.service_checks import ServiceCheck
+from agent.guest.stray_logs import answer_stray_logs
 from agent.guest.tpm_files import firmware_for_copy
 from agent.guest.uefi_variables import UefiVariableWatcher
 from agent.hypervisor.backups import GuestBackups
@@ -363,6 +364,7 @@ class Agent:
             answer_revert_query, self._vms.disks.changes, self.fence, self.reconciler.desired
         )
         others[QueryKind.DELETED] = partial(self._answer_on_deleted, ports)
+        others[QueryKind.STRAY_LOGS] = partial(answer_stray_logs, ports.hypervisor)
         self._helpers: BrowseOrders | None = None
         if ports.file_helpers is not None and ports.guests is not None:
             others[QueryKind.BROWSE] = partial(self._answer_on_helpers, ports)

@@ -57,6 +57,7 @@ from controlplane.reconcilers.cluster.recovery import Recover
 from controlplane.reconcilers.identity.key_expiry import WatchKeyEnds
 from controlplane.reconcilers.identity.logins import ForgetOldLogins, RotateSigningKeys
 from controlplane.reconcilers.identity.reencryption import ReencryptSecrets
+from controlplane.reconcilers.node.console_logs import DeleteAbandonedLogs
 from controlplane.reconcilers.node.fencing import FenceUnreachableNodes
 from controlplane.reconcilers.node.lost_deletions import FinishLostDeletions
 from controlplane.reconcilers.node.lost_nodes import ClearLostNodes
@@ -390,6 +391,7 @@ class Leader:
             WatchKeyEnds(term),
             DropTemporarySnapshots(term),
             PruneSavedFirmware(term),
+            DeleteAbandonedLogs(term),
         ]
 
 

@@ -533,6 +533,10 @@ class Hypervisor(Protocol):
         """Return the size of a domain's serial console log in bytes; 0 if it has none."""
         ...
 
+    async def console_logs(self) -> tuple[str, ...]:
+        """Return the sorted names of the domains that have a console log here, also former ones."""
+        ...
+
     async def delete_console_log(self, name: str) -> None:
         """Delete a domain's console log on this node; does nothing when there is none."""
         ...

@@ -400,6 +400,10 @@ class LibvirtDriver:
             pool, lambda connection: storage.console_size(connection, pool, name)
         )
 
+    async def console_logs(self) -> tuple[str, ...]:
+        files, suffix = await self.volumes(self._settings.console_pool), storage.CONSOLE_LOG_SUFFIX
+        return tuple(sorted(file.removesuffix(suffix) for file in files if file.endswith(suffix)))
+
     async def delete_console_log(self, name: str) -> None:
         pool = self._settings.console_pool
         await self._pools.call(

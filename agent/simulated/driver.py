@@ -306,6 +306,10 @@ class SimulatedDriver:
     async def console_size(self, name: str) -> int:
         return await self._call("console_size", name, lambda: len(self._state.console(name)))
 
+    async def console_logs(self) -> tuple[str, ...]:
+        consoles = self._state.storage.consoles
+        return await self._call("console_logs", "", lambda: tuple(sorted(consoles)))
+
     async def delete_console_log(self, name: str) -> None:
         def delete() -> None:
             self._state.storage.consoles.pop(name, None)

@@ -39,6 +39,7 @@ class QueryKind(OpenEnum):
     BROWSE = "browse"  # an order of ``shared/messages/browse_orders.py``; the same
     MIGRATION_PATH = "migration_path"  # a ``PathQuestion``; the same
     UPDATE = "update"  # a bool to keep for ``Survey.is_updating``; the same
+    STRAY_LOGS = "stray_logs"  # domains whose console logs to delete; lists the others; the same
     UNKNOWN = "unknown"
 
 

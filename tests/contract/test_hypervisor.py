@@ -289,6 +289,7 @@ async def test_the_console_log_grows_and_is_read_in_parts(world: World) -> None:
     assert len(await driver.console_log(NAME, -5, 100)) >= 5
     assert await driver.console_log(NAME, -LOG_BYTES, 7) == whole[:7]
     assert await driver.console_log(NAME, LOG_BYTES, 10) == b""
+    assert NAME in await driver.console_logs()
 
 
 async def test_volumes_are_created_once_listed_and_deleted(world: World) -> None:

@@ -375,6 +375,9 @@ class ProcessHypervisor:
     async def console_size(self, name: str) -> int:
         return await self._calls.quick(lambda driver: driver.console_size(name))
 
+    async def console_logs(self) -> tuple[str, ...]:
+        return await self._calls.quick(lambda driver: driver.console_logs())
+
     async def delete_console_log(self, name: str) -> None:
         await self._calls.act(lambda driver: driver.delete_console_log(name))
 
