@@ -11,7 +11,7 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.derived.unconfirmed_tops import added_tops
 from shared.derived.vm_properties import change_of_file, reverts_disks
-from shared.model import DiskSpec, Vm
+from shared.model import DiskSpec, Node, Vm
 from shared.parts.attachments import DiskState, UnconfirmedTop
 from shared.records.volumes import Volume
 
@@ -46,6 +46,24 @@ def free_volumes(transaction: Transaction, vm: Vm, retained: Collection[DiskSpec
             freed = replace(freed, node=vm.status.node, files=files)
         freed = replace(freed, outdated=why_volumes_outdated(transaction, vm) if files else "")
         transaction.put(replace(freed, change=max(volume.change, vm.disks.change)))
+
+
+def without_stranded_volumes(transaction: Transaction, vm: Vm, node: Node) -> Vm:
+    """Finish detaching the local volumes of a VM that leaves its node, which is off.
+
+    The next node's report would detach them too, but record their files as being there.
+    """
+    if (before := vm.disks_before) is None:
+        return vm
+    attached = {None, *(disk.volume for disk in vm.spec.disks)}
+    staying = tuple(d for d in before.disks if d.volume in attached or d.pool in node.shared_pools)
+    if staying == before.disks:
+        return vm
+    free_volumes(transaction, vm, retained=(*vm.spec.disks, *staying))
+    # A refusal of the change must not attach them again.
+    names = {disk.name for disk in staying}
+    state = replace(before.state, files=tuple(f for f in before.state.files if f.disk in names))
+    return replace(vm, disks_before=replace(before, disks=staying, state=state))
 
 
 def _unconfirmed(transaction: Transaction, vm: Vm, top: str) -> UnconfirmedTop | None:

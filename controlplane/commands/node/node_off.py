@@ -13,6 +13,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition
+from controlplane.commands.deleted.freed_volumes import without_stranded_volumes
 from controlplane.commands.operations import put_vm
 from controlplane.commands.restored import check_recovered, must_tell
 from controlplane.commands.transaction import Author, Transaction
@@ -104,6 +105,7 @@ class RebindLostVm(Struct, frozen=True, kw_only=True):
         check_rebind(transaction, vm, node)
         self.check(transaction, vm, self.new_node_id)
         new_node = transaction.node(self.new_node_id)
+        vm = without_stranded_volumes(transaction, vm, node)
         status = bound_elsewhere(
             transaction, vm, node, new_node, abandoned_disks(vm, node, new_node)
         )

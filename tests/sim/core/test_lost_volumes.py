@@ -141,6 +141,26 @@ def test_missing_top_file_is_not_created_beside_a_later_one(heir_runs: bool) -> 
     run(story, with_vm=False)
 
 
+def test_local_volume_stays_on_the_lost_node_that_was_detaching_it() -> None:
+    async def story(bench: Bench) -> None:
+        lost, other = bench.cluster.nodes.values()
+        await bench.create_on(lost.name, NAME, (SHARED_POOL,), Power.RUNNING)
+        await call(bench, create_volume, NewVolume(name="data", size_gib=1, pool="default"))
+        await succeeds(bench, await call(bench, attach_volume, "data", AttachOrder(vm=NAME)))
+        lost_id = vm(bench).status.node
+        lost.lose_power()
+        detaching = await call(bench, detach_volume, "data")
+        await until_silent(bench, lost)
+
+        await confirm(bench, lost)
+
+        await succeeds(bench, detaching)
+        assert bench.places() == {NAME: other.name}
+        assert (volume_of(bench).vm, volume_of(bench).node) == (None, lost_id)
+
+    run(story, with_vm=False)
+
+
 def volume_of(bench: Bench) -> Volume:
     (volume,) = bench.judge.replay.volumes.values()
     return volume
