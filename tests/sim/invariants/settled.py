@@ -12,6 +12,7 @@ from controlplane.commands.node.fencing import FENCE
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.ceph_images import image_of_volume
+from shared.derived.disk_merges import mergeable_pairs
 from shared.derived.snapshot_memory import is_memory_file, memories, memory_files
 from shared.derived.vm_properties import (
     LOCATED,
@@ -210,6 +211,10 @@ def deletions_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[
                 yield f"{node.node} has not recorded the deletion of {deleted.id}"
             lost = data_files(item_of(deleted)) - {*node.volumes, *node.shared_volumes}
             lost -= replay.decisions.erased_before_loss  # A restored record may still name them.
+            if deleted.vm is not None:
+                # Its node may have merged these without a report. An undelete follows the headers.
+                disks = deleted.vm.disks
+                lost -= {upper for f in disks.files for _, upper in mergeable_pairs(disks, f.files)}
             if deleted.volume is not None and deleted.volume.unconfirmed_top is not None:
                 lost.discard(deleted.volume.unconfirmed_top.file)
             if lost and (deleted.vm is None or may_have_run(deleted.vm)):

@@ -11,6 +11,7 @@ import math
 import random
 from collections.abc import Awaitable, Callable, Mapping
 
+from agent.files.fetcher import RESUME_LIMIT_S
 from controlplane.features.standbys.services.copies import (
     StandbyState,
     StandbySummaryQuery,
@@ -153,8 +154,9 @@ async def outlast_transfers(
     """Return the complaints, without those about the files of a transfer that then completes.
 
     Between slow nodes, each transfer can be due when the last one ends, so that there is no rest.
+    A node also waits RESUME_LIMIT_S for a source that was lost, before it deletes its partial copy.
     """
-    end_s = asyncio.get_running_loop().time() + TRANSFER_LIMIT_S
+    end_s = asyncio.get_running_loop().time() + TRANSFER_LIMIT_S + RESUME_LIMIT_S
     while complaints and all("copy-" in complaint for complaint in complaints):
         if asyncio.get_running_loop().time() >= end_s:
             break
