@@ -56,6 +56,7 @@ class Leftovers:
     def check_empty(self) -> None:
         """Delete all VMs and volumes, after which the nodes must be as before. Raises Failed."""
         cell, api = self._cell, self._cell.api
+        logs = {(vm.status.node_name, f"{vm.id}.log") for vm in cell.vms()}
         api.vm_groups.delete(GROUP)
         for vm in cell.vms():
             if not vm.vm_group:
@@ -65,7 +66,7 @@ class Leftovers:
         for deleted in (api.deleted_vms, api.deleted_volumes):
             for item in deleted.list():
                 deleted.purge(item.id)
-        cell.require(self._remains, limit_s=ABANDONED_AFTER_S + 60)
+        cell.require(lambda: self._remains(logs), limit_s=ABANDONED_AFTER_S + 60)
 
     def _orphans(self) -> list[str]:
         return [
@@ -94,7 +95,8 @@ class Leftovers:
             for kind, names in programs.items()
         }
 
-    def _remains(self) -> list[str]:
+    def _remains(self, logs: set[tuple[str, str]]) -> list[str]:
+        """Only these console logs count, by node: the leader finds older ones once an hour."""
         files = [name for name in self._cell.ceph.images() if ".qcow2" in name]
         found, retained = [], set(self._cell.retained)
         for node in self._lab.nodes:
@@ -102,7 +104,9 @@ class Leftovers:
             root = f"/proc/{link.pid_of(state.anchor_program(node.name))}/root"
             for pool in (LOCAL, SHARED, CONSOLE_POOL):
                 paths = list(Path(root + DIRECTORIES[pool]).iterdir())
-                files += (path.name for path in paths)
+                files += (
+                    p.name for p in paths if p.suffix != ".log" or (node.name, p.name) in logs
+                )
                 for path in (path for path in paths if path.name in self._cell.retained):
                     retained.update(_backing_files(path))
             ports = ovn_node.vsctl(node, "list-ports", "br-int").split()
