@@ -1,7 +1,7 @@
 """Deletes the console logs that no VM's record names any more.
 
-A deletion does not wait for a log on an unreachable node, and a record forgets its logs on a node
-that was lost. So each node is asked for its logs after every hour of its connection.
+A deletion does not wait for a log on an unreachable node. So each node is asked for its logs after
+every hour of its connection.
 """
 
 from __future__ import annotations
