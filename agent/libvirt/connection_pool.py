@@ -4,6 +4,10 @@ progress.
 Calls never share a connection. Otherwise a call that is blocked by a hung QEMU could block others:
 libvirt's client lets one waiting thread do the input and output for all calls on its connection,
 and sometimes that thread sleeps on (seen with 9.0: until the next keepalive).
+
+No object of libvirt, such as a domain or a volume, may outlive the closing of its connection. The
+thread that frees the last one completes the closing, and waits for libvirtd. If that is the event
+loop, a hung libvirtd stops the agent's heartbeats for the 20 s of the keepalive.
 """
 
 from __future__ import annotations
@@ -11,6 +15,7 @@ from __future__ import annotations
 import contextlib
 import contextvars
 import functools
+import gc
 import threading
 import time
 from collections.abc import Callable
@@ -19,7 +24,7 @@ from typing import TypeVar
 
 import libvirt
 
-from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.errors import HypervisorError, HypervisorUnavailable, NovacronError
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 T = TypeVar("T")
@@ -82,7 +87,7 @@ class ConnectionPool:
         with self._lock:
             self._started_s[threading.get_ident()] = time.monotonic()
         try:
-            return function(connection)
+            return _call(function, connection)
         except (libvirt.libvirtError, HypervisorError) as error:
             # Work may have taken the lost connection for a fault of what it asked about.
             if is_alive(connection):
@@ -141,7 +146,7 @@ def run_detached(uri: str, function: LibvirtCall[T]) -> Future[T]:
 
 def _answer(answer: Future[T], function: LibvirtCall[T], connection: libvirt.virConnect) -> None:
     try:
-        result = function(connection)
+        result = _call(function, connection)
     except libvirt.libvirtError as error:
         if is_alive(connection):
             answer.set_exception(error)
@@ -151,6 +156,22 @@ def _answer(answer: Future[T], function: LibvirtCall[T], connection: libvirt.vir
         answer.set_exception(error)
     else:
         answer.set_result(result)
+
+
+def _call(function: LibvirtCall[T], connection: libvirt.virConnect) -> T:
+    """Run ``function``. Expected errors lose their tracebacks, which hold objects of libvirt."""
+    try:
+        return function(connection)
+    except (libvirt.libvirtError, NovacronError) as error:
+        _drop_tracebacks(error)
+        raise
+
+
+def _drop_tracebacks(error: BaseException | None) -> None:
+    if error is not None and error.__traceback__ is not None:
+        error.__traceback__ = None
+        _drop_tracebacks(error.__cause__)
+        _drop_tracebacks(error.__context__)
 
 
 def open_connection(uri: str) -> libvirt.virConnect:
@@ -177,5 +198,7 @@ def is_alive(connection: libvirt.virConnect) -> bool:
 
 
 def close_quietly(connection: libvirt.virConnect) -> None:
+    """Close a connection; blocks."""
     with contextlib.suppress(libvirt.libvirtError):
-        connection.close()
+        if connection.close() > 0:
+            gc.collect()  # It still has objects, which must be freed in this thread.

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import gc
 import random
 import signal
 import subprocess
 import sys
 import threading
+import weakref
 from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 
@@ -16,7 +18,13 @@ import libvirt
 import pytest
 
 from agent.libvirt.connection import LibvirtLink
-from agent.libvirt.connection_pool import DETACHED_THREAD, ConnectionPool, run_detached
+from agent.libvirt.connection_pool import (
+    DETACHED_THREAD,
+    ConnectionPool,
+    close_quietly,
+    open_connection,
+    run_detached,
+)
 from shared.errors import DomainNotFound, HypervisorError, HypervisorUnavailable
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.source_tree import ROOT
@@ -203,3 +211,39 @@ def test_a_libvirtd_that_dies_in_a_call_is_no_fault_of_a_pool(debian_root: Path 
         with pytest.raises(HypervisorUnavailable, match="cannot be used"):
             calls.submit(work).result()
         calls.end()
+
+
+@pytest.mark.usefixtures("link")  # for libvirt's event loop
+async def test_an_error_does_not_keep_its_connection_open(libvirtd: LibvirtProcess) -> None:
+    """Otherwise the event loop would close it with the error, and wait for a hung libvirtd."""
+    objects = weakref.WeakSet()
+
+    def work(connection: libvirt.virConnect) -> None:
+        stream = connection.newStream()
+        objects.add(stream)
+        try:
+            stream.finish()
+        except libvirt.libvirtError as error:
+            raise HypervisorError("the stream was never opened") from error
+
+    calls = ConnectionPool("test", libvirtd.uri, 1)
+    errors = [calls.submit(work).exception(), run_detached(libvirtd.uri, work).exception()]
+    calls.end()
+    calls.close_idle()
+    assert [str(error) for error in errors] == ["the stream was never opened"] * 2
+    assert not objects
+
+
+@pytest.mark.usefixtures("link")
+async def test_garbage_does_not_keep_a_closed_connection_open(libvirtd: LibvirtProcess) -> None:
+    connection = open_connection(libvirtd.uri)
+    gc.disable()
+    try:
+        cycle = [connection.newStream()]
+        cycle.append(cycle)
+        stream = weakref.ref(cycle[0])
+        del cycle
+        close_quietly(connection)
+        assert stream() is None
+    finally:
+        gc.enable()

@@ -56,7 +56,6 @@ class _Original(Struct, frozen=True):
     """A file to copy; ``allocated_bytes`` is the space that it uses where it is."""
 
     file: FileCopy
-    data: VolumeData
     head: bytes
     size_bytes: int
     allocated_bytes: int
@@ -83,6 +82,7 @@ class LibvirtFetch:
         self._is_local = False
         self._ended = asyncio.Event()
         self._paths: set[str] = set()
+        self._sources: dict[PoolFile, VolumeData] = {}
         self._done_bytes = 0
         self._total_bytes = 0
 
@@ -121,11 +121,12 @@ class LibvirtFetch:
                 await self._fetch(peer, original)
             self._on_progress(self._total_bytes, self._total_bytes)
         finally:
+            self._sources.clear()  # They must not outlive their connection.
             await asyncio.shield(asyncio.to_thread(close_quietly, peer))
 
     def _find(self, peer: libvirt.virConnect, file: FileCopy) -> _Original:
-        data = self._open(peer, file.original)
-        return _Original(file, data, data.read(0, HEAD_BYTES), *data.sizes())
+        data = self._sources[file.original] = self._open(peer, file.original)
+        return _Original(file, data.read(0, HEAD_BYTES), *data.sizes())
 
     def _open(self, connection: libvirt.virConnect, file: PoolFile, length: int = 0) -> VolumeData:
         if (ceph := self._pools.ceph.get(file.pool)) is not None:
@@ -180,7 +181,8 @@ class LibvirtFetch:
                 self._loop.call_soon_threadsafe(self._on_progress, done_bytes, self._total_bytes)
 
         def fill(here: libvirt.virConnect) -> None:
-            source, target = original.data, self._open(here, file, original.size_bytes)
+            source = self._sources[original.file.original]
+            target = self._open(here, file, original.size_bytes)
             is_large = self._is_local and original.allocated_bytes >= _HELPER_BYTES_MIN
             # A helper would round the length of a memory file up to whole sectors.
             is_large &= not is_memory_file(file.name)
