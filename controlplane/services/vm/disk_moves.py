@@ -28,6 +28,7 @@ from controlplane.services.revisions import cluster_revision
 from controlplane.services.schemas.plan_views import PlannedDiskMove, PlanView, ReasonView
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.scope import find_vm, needs
+from controlplane.services.vm.disks import describe_pool_fault
 from shared.derived.ceph_images import ceph_pools_of
 from shared.errors import FieldError, MoveRefused, NovacronError
 from shared.model import DiskSpec, Node, Vm
@@ -139,6 +140,8 @@ async def lack_of_space(
     if node is None or pool not in node.pools or new_pool == disk.pool or is_in_progress:
         return ()
     facts, pointer = node.pools[pool], "/pool" if new_pool else ""
+    if facts.fault:
+        return (FieldError(pointer, "no_room", describe_pool_fault(principal, pool, facts.fault)),)
     if facts.limits.is_overcommitted and (
         lack := await _lack_of_free_space(context, principal, vm, disk, pool, facts)
     ):

@@ -274,6 +274,8 @@ async def check_capacity(
     free_gib, facts = snapshot.free_gib(node, pool), node.pools[pool]
     if exists and facts.limits != DEFAULT_LIMITS and not facts.fault:
         free_gib = facts.allocatable_gib - snapshot.promised_gib(node, pool)
+    if more_gib > free_gib and facts.fault:
+        raise StateConflict(describe_pool_fault(principal, pool, facts.fault))
     if more_gib > free_gib and not principal.sees_cell:
         raise StateConflict(
             f"needs {more_gib} GiB more in pool {pool}, but its node does not have enough free "
@@ -284,6 +286,13 @@ async def check_capacity(
             f"needs {more_gib} GiB more in pool {pool} of {node.name}, where "
             f"{snapshot.shortage(node, pool)}"
         )
+
+
+def describe_pool_fault(principal: Principal, pool: str, fault: str) -> str:
+    """Return why a pool reports no free space. The node's own text is for operators."""
+    if principal.sees_cell:
+        return fault
+    return f"pool {pool!r} cannot take more data at present: try again later, or ask an operator"
 
 
 def _view(vm: Vm, snapshot: VmSnapshot) -> SnapshotView:

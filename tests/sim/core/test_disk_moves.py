@@ -6,6 +6,7 @@ import asyncio
 from collections.abc import Callable
 
 import pytest
+from msgspec.structs import replace
 
 from agent.storage.move_copying import MoveCopying
 from controlplane.commands.resources.shares import POOL, SetShare
@@ -15,6 +16,7 @@ from controlplane.commands.vm.disks import AttachVolume, DetachVolume
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.scheduler.moves import loss_blocker
 from controlplane.services.history.operations import cancel_operation
+from controlplane.services.vm.disks import check_capacity
 from shared.derived.sharing import pool_id
 from shared.derived.states import VmAction, vm_phase
 from shared.derived.vm_properties import switches_pool
@@ -345,6 +347,22 @@ def test_move_into_a_pool_without_room_is_refused() -> None:
         with pytest.raises(MoveRefused) as refused:
             await it.ask(SHARED_POOL)
         assert [each.code for each in refused.value.errors] == ["no_room"]
+
+    run(story)
+
+
+def test_refusals_name_the_fault_of_a_pool_instead_of_its_space() -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        state, fault = it.node.state, "storage pool 'shared' does not respond"
+        state.facts = replace(state.facts, pool_faults={SHARED_POOL: fault})
+        state.storage.free_gib = lambda _: 0.0  # as the real driver reports it
+        await asyncio.sleep(90)
+        with pytest.raises(MoveRefused) as refused:
+            await it.ask(SHARED_POOL)
+        assert [error.message for error in refused.value.errors] == [fault]
+        with pytest.raises(StateConflict, match=fault):
+            await check_capacity(bench.cluster.context(), ADMIN, it.vm, SHARED_POOL, 1)
 
     run(story)
 
