@@ -30,7 +30,7 @@ from agent.libvirt.xml.migration import (
     without_nics,
 )
 from shared.derived.qemu_bugs import migrates_in_parallel
-from shared.errors import DomainNotFound, FieldError
+from shared.errors import DomainNotFound, FieldError, HypervisorError
 from shared.journals.migration import EndState, MigrationFigures
 from shared.messages.queries import DestinationQuestion, SourceCheck
 from shared.model import VmSpec
@@ -59,6 +59,8 @@ _ACTIVE_JOBS = frozenset({libvirt.VIR_DOMAIN_JOB_BOUNDED, libvirt.VIR_DOMAIN_JOB
 # QEMU's migration thread can deadlock if connections are closed before their senders have blocked.
 _CANCEL_S = 3.0 * TIMEOUT_FACTOR
 _POLL_PERIOD_S = 0.1
+# The whole error, without a code of its own, once a connection to another libvirtd has ended.
+_PEER_LOST = "client socket is closed"
 # Smaller transfers are far from any limit, and not worth another question to QEMU.
 _ASK_FROM_BYTES = GIB
 
@@ -263,7 +265,15 @@ def migrate(
     if outgoing.auto_converge and migration_needs(xml).domain_type == KVM:
         flags |= libvirt.VIR_MIGRATE_AUTO_CONVERGE
     with without_resume(domain, outgoing.uri) if outgoing.no_resume else contextlib.nullcontext():
-        domain.migrateToURI3(outgoing.uri, parameters, flags)
+        try:
+            domain.migrateToURI3(outgoing.uri, parameters, flags)
+        except libvirt.libvirtError as error:
+            if _PEER_LOST not in str(error) or not connection.isAlive():
+                raise
+            raise HypervisorError(
+                f"the connection to libvirtd on {outgoing.node_name} was lost: check that node, "
+                f"and the network between the nodes ({error})"
+            ) from error
 
 
 def abort(connection: libvirt.virConnect, name: str, generation: int) -> None:

@@ -147,6 +147,18 @@ async def test_a_source_whose_libvirtd_died_after_the_word_of_the_switch_ends_it
     assert await state_of(destination) is EndState.RUNNING
 
 
+async def test_a_lost_connection_to_the_destination_is_named(world: LibvirtMigrationWorld) -> None:
+    move, _ = await set_out_to_linger(world)
+    world.two.libvirtd_dies()
+    try:
+        with pytest.raises(HypervisorError, match=r"connection to libvirtd on .* was lost"):
+            await move
+    finally:
+        world.two.libvirtd_returns()
+    await until_connected(world.two.driver)
+    await until_state(world.two.driver, EndState.ABSENT)
+
+
 async def test_a_cd_is_in_the_drive_over_there(world: LibvirtMigrationWorld) -> None:
     one, two = world.one.driver, world.two.driver
     assert isinstance(one, LibvirtDriver)
