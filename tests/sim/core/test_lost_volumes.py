@@ -10,6 +10,7 @@ import asyncio
 import pytest
 from msgspec.structs import replace
 
+from agent.session.session import ReportQueue
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.commands.vm import disks as disk_commands
 from controlplane.services.schemas.requests import NewSnapshot, NewVm
@@ -22,9 +23,11 @@ from controlplane.services.vm.volumes import (
     create_volume,
     detach_volume,
 )
+from shared.derived.problems import problem_of
 from shared.derived.states import VmAction
 from shared.derived.vm_properties import disks_change, written_files
-from shared.errors import StateConflict
+from shared.errors import HypervisorError, StateConflict
+from shared.messages.protocol import VmReport
 from shared.model import Power
 from shared.records.volumes import Volume
 from tests.sim.bench import Bench
@@ -141,7 +144,10 @@ def test_missing_top_file_is_not_created_beside_a_later_one(heir_runs: bool) -> 
     run(story, with_vm=False)
 
 
-def test_local_volume_stays_on_the_lost_node_that_was_detaching_it() -> None:
+@pytest.mark.parametrize("next_node_refuses", [False, True])
+def test_local_volume_stays_on_the_lost_node_that_was_detaching_it(
+    next_node_refuses: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
     async def story(bench: Bench) -> None:
         lost, other = bench.cluster.nodes.values()
         await bench.create_on(lost.name, NAME, (SHARED_POOL,), Power.RUNNING)
@@ -151,14 +157,29 @@ def test_local_volume_stays_on_the_lost_node_that_was_detaching_it() -> None:
         lost.lose_power()
         detaching = await call(bench, detach_volume, "data")
         await until_silent(bench, lost)
+        if next_node_refuses:
+            refuse_change(monkeypatch, vm(bench).disks.change)
 
         await confirm(bench, lost)
 
-        await succeeds(bench, detaching)
-        assert bench.places() == {NAME: other.name}
+        await (failure if next_node_refuses else succeeds)(bench, detaching)
+        await bench.until(lambda: bench.places() == {NAME: other.name})
+        await bench.until(lambda: vm(bench).disks_before is None)
+        assert not any(disk.volume for disk in vm(bench).spec.disks)
         assert (volume_of(bench).vm, volume_of(bench).node) == (None, lost_id)
 
     run(story, with_vm=False)
+
+
+def refuse_change(monkeypatch: pytest.MonkeyPatch, change: int) -> None:
+    """Make agents report that they have refused one change of disks."""
+    put = ReportQueue.put
+
+    def put_refusal(queue: ReportQueue, report: VmReport) -> None:
+        fault = problem_of(HypervisorError("refused")) if report.disk_change == change else None
+        put(queue, replace(report, disk_fault=fault))
+
+    monkeypatch.setattr(ReportQueue, "put", put_refusal)
 
 
 def volume_of(bench: Bench) -> Volume:

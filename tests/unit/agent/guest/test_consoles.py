@@ -89,6 +89,32 @@ async def test_agent_answers_a_refused_console_query_without_dialling_a_replica(
         assert it.consoles.empty()
 
 
+@pytest.mark.parametrize(
+    ("has_domain", "is_named", "stays", "is_listed"),
+    [
+        (False, False, True, True),
+        (False, True, False, False),
+        (True, False, True, False),
+        (True, True, True, False),
+    ],
+)
+async def test_only_a_named_log_without_a_domain_is_deleted(
+    has_domain: bool, is_named: bool, stays: bool, is_listed: bool
+) -> None:
+    async with site() as it:
+        leader, _ = await it.welcome()
+        await leader.send(desired())
+        await leader.expect(VmReport)
+        logs = it.state.storage.consoles
+        logs["vm-2"] = logs[VM]
+        name = VM if has_domain else "vm-2"
+        payload = pack((name,) if is_named else ())
+        query = Query(id="1", kind=QueryKind.STRAY_LOGS, vm_id="", domain_name="", payload=payload)
+        await leader.send(query)
+        listed = unpack((await leader.expect(Answer)).data, tuple[str, ...])
+        assert (name in logs, name in listed) == (stays, is_listed)
+
+
 def test_a_guest_that_does_not_answer_holds_up_no_other_query(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
