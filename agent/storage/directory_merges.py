@@ -50,6 +50,7 @@ from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork
 from shared.messages.disk_move_queries import MergeProgress
 from shared.messages.protocol import Desired, Intent
 from shared.model import Problem
+from shared.parts.attachments import PoolFile
 from shared.parts.disk_moves import PivotRequest
 from shared.runtime.tasks import until_one_ends
 from shared.text.units import MIB
@@ -107,6 +108,8 @@ class HelperMerges:
         self._runs: dict[str, _Run] = {}
         self._may_live: set[str] = set()  # VMs whose last helper was not seen to end
         self._waiting: dict[str, None] = {}  # for one of HELPERS_MAX
+        # By VM: the base files of its unmerged chains in shared pools.
+        self._unmerged: dict[str, set[PoolFile]] = {}
 
     async def close(self) -> None:
         """Cancel all merges, and wait until they have ended."""
@@ -120,6 +123,7 @@ class HelperMerges:
         self._runs.pop(vm_id, None)
         self._waiting.pop(vm_id, None)
         self._may_live.discard(vm_id)
+        self._unmerged.pop(vm_id, None)
         self.pivots.forget(vm_id)
 
     def fault(self, desired: Desired) -> Problem | None:
@@ -198,6 +202,31 @@ class HelperMerges:
             ):
                 if not self._hypervisor.pools.is_ceph(pool):
                     await self._hypervisor.delete_volume(pool, merge_guard(desired.domain_name))
+
+    async def remove_stranded_guards(self, desired: Desired) -> None:
+        """Delete a killed helper's guard file if the chain was moved, detached or replaced.
+
+        No merge will then use that file again, and delete it.
+        """
+        vm_id, state, pools = desired.vm_id, desired.disks, self._hypervisor.pools
+        if vm_id not in self._unmerged and not has_mergeable_files(state):
+            return
+        bases = {
+            PoolFile(pool=disk.pool, name=disk.files[0]): disk.files
+            for disk in wanted_disks(vm_id, desired.spec, state)
+            if disk.pool in pools.shared and not pools.is_ceph(disk.pool)
+        }
+        is_settled = not desired.disks_change and vm_id not in self._may_live
+        earlier = self._unmerged.pop(vm_id, set()) if is_settled else set()
+        unmerged = {base for base, files in bases.items() if any(mergeable_pairs(state, files))}
+        if unmerged:
+            self._unmerged.setdefault(vm_id, set()).update(unmerged)
+        left = {base.pool for base in earlier - bases.keys()} - {base.pool for base in unmerged}
+        for pool in sorted(left):
+            try:
+                await self._hypervisor.delete_volume(pool, merge_guard(desired.domain_name))
+            except HypervisorError as error:  # the VM may no longer need that pool
+                log.warning("%s: a guard file may remain in pool %s: %s", desired.name, pool, error)
 
     async def advance(self, desired: Desired, attached: tuple[AttachedDisk, ...]) -> bool:
         """Take the next step; return False if the VM has to be polled. Raises HypervisorError."""

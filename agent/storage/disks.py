@@ -131,6 +131,7 @@ class Disks:
             return False
         if runs:
             await self.changes.helper_merges.give_way(desired)
+        await self.changes.helper_merges.remove_stranded_guards(desired)
         is_clean = await self.moves.clean_up(desired)
         if not runs and (move is not None or self.changes.is_pending(desired)):
             await self.changes.chains.repair(desired)

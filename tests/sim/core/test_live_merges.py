@@ -9,6 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from agent.hypervisor.disk_names import merge_guard
 from agent.simulated.disks import SimulatedDisks
 from agent.storage import directory_merges
 from agent.vm.reporter import VmReporter
@@ -114,6 +115,21 @@ def test_operation_is_neither_refused_nor_delayed_by_a_merge(
         async with asyncio.timeout(30):
             await bench.succeeds(OPERATIONS[operation](bench, bench.cluster.context()))
         await check_merged(bench, data, saved)
+
+    run(story)
+
+
+def test_guard_of_a_killed_helper_is_deleted_when_its_disk_leaves_the_pool(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(SHARED)
+        await merge_until(bench, "commit_live", monkeypatch)
+        pool, guard = bench.node.state.storage.pool(SHARED_POOL), merge_guard(bench.vm_id)
+        pool[guard] = 1
+        order = DiskMoveOrder(pool="default")
+        await bench.succeeds(move_disk(bench.cluster.context(), ADMIN, NAME, "root", order))
+        await bench.until(lambda: guard not in pool)
 
     run(story)
 
