@@ -45,6 +45,7 @@ class Users:
         self._busy: set[str] = set()
         self._lock = threading.Lock()
         self._snapshots: dict[str, Floor] = {}
+        self._backups_asked_at: dict[str, list[float]] = {}
         self.weights: dict[Callable[[VmView, random.Random], None], int] = {
             self.snapshot: 5,
             self.revert: 3,
@@ -192,6 +193,7 @@ class Users:
             self._api.vms.add_nic(vm.id, network=SPARE_NETWORK, groups=[guest.SECURITY_GROUP])
 
     def back_up(self, vm: VmView, rng: random.Random) -> None:
+        self._backups_asked_at.setdefault(vm.id, []).append(time.time())
         self._api.vms.backup(vm.id, target=TARGET, **WAIT)
         for old in self._api.backups.list(vm=vm.id)[BACKUPS_KEPT:]:
             self._api.backups.delete(old.id)
@@ -209,8 +211,10 @@ class Users:
             self._api.backups.restore(backup, name=name, start=True, **options, **WAIT)
 
     def _some_backup(self, vm: VmView, rng: random.Random) -> tuple[str, Floor]:
+        """A backup has all that was written before its request; its date is later than that."""
         backup = _one(rng, self._api.backups.list(vm=vm.id))
-        return backup.id, self._ledger.guest(vm.id).floor_at(backup.at.timestamp() - SLACK_S)
+        asked_at = max(at for at in self._backups_asked_at[vm.id] if at < backup.at.timestamp())
+        return backup.id, self._ledger.guest(vm.id).floor_at(asked_at)
 
     def clone(self, vm: VmView, rng: random.Random) -> None:
         with self._new_vm(self._floor(vm)) as name:
