@@ -116,6 +116,10 @@ mount --bind {runtime} {dir}/var-lib{runtime_in_var_lib}
 {artefacts}
 [ -e {dir}/{pool_away} ] || mount {shared_pool} {shared_pool_in_node}
 mount --bind {run} /run
+# libvirt does not know that the shared pool is shared. Unless all nodes state the same boot time,
+# the source of a migration gives the guest's files back to root, which it would not do on NFS.
+echo '[2] [00000] [~~  ] [reboot ] [~ ] [- ] [0.0.0.0 ] [2020-01-01T00:00:00,000000+00:00]' |
+    utmpdump --reverse >/run/utmp 2>/dev/null
 mount --rbind {dir}/var-lib /var/lib
 install -d -o tss /var/lib/swtpm-localca
 mount -t sysfs sysfs /sys
