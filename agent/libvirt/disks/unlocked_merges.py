@@ -40,7 +40,7 @@ from agent.libvirt.storage.qcow2_header import PAGE_BYTES, backing_name, name_in
 from agent.libvirt.storage.stores import store_of
 from agent.libvirt.xml.disk_source import DiskSource
 from agent.libvirt.xml.domain import disk_element
-from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.errors import DiskLocked, HypervisorError, HypervisorUnavailable
 from shared.parts.spec_parts import IoLimits
 from shared.text.units import MIB
 
@@ -140,9 +140,10 @@ async def _in_helper(
     source, has_guard = await store.source(volume), asyncio.Event()
 
     def run(connection: libvirt.virConnect) -> None:
-        with _helper(connection, name, source, guard) as helper:
+        with _helper(connection, name, guard) as helper:
             if guard is not None:
                 has_guard.set()
+            _plug(helper, source)
             work(helper, cancelled)
 
     async def steps() -> None:
@@ -151,6 +152,9 @@ async def _in_helper(
         except HypervisorUnavailable:
             cancelled.set()  # the thread may continue, if libvirtd was only slow
             has_guard.clear()
+            raise
+        except DiskLocked:
+            await link.read(lambda connection: _check_read_only(connection, name, volume))
             raise
         finally:
             if has_guard.is_set():
@@ -162,13 +166,9 @@ async def _in_helper(
 
 @contextlib.contextmanager
 def _helper(
-    connection: libvirt.virConnect, name: str, source: DiskSource, guard: str | None
+    connection: libvirt.virConnect, name: str, guard: str | None
 ) -> Iterator[libvirt.virDomain]:
-    """Run a helper for the length of the block; fail if it cannot be ended.
-
-    The disk is hot-plugged and read-only: AppArmor then allows its whole chain, and its locks keep
-    the helpers of stopped merges out, without disturbing the guest.
-    """
+    """Run a helper for the length of the block; fail if it cannot be ended."""
     devices = [
         etree.Element("controller", type="pci", index=index, model="pcie-root-port")
         for index in ("1", "2")
@@ -176,18 +176,39 @@ def _helper(
     if guard is not None:
         devices.append(disk_element(disk_target(1), guard, "guard", IoLimits()))
         devices[-1][0].set("type", "raw")  # its creation may have been interrupted
-    disk = source.apply(disk_element(disk_target(0), "", "merged", IoLimits()))
-    etree.SubElement(disk, "readonly")
     end_helper(connection, name, LIVE_HELPER_PREFIX)
     xml = helper_xml(LIVE_HELPER_PREFIX + name, devices)
     helper = connection.createXML(xml, libvirt.VIR_DOMAIN_START_PAUSED)
     try:
-        helper.attachDeviceFlags(
-            etree.tostring(disk, encoding="unicode"), libvirt.VIR_DOMAIN_AFFECT_LIVE
-        )
         yield helper
     finally:
         end_helper(connection, name, LIVE_HELPER_PREFIX)
+
+
+def _plug(helper: libvirt.virDomain, source: DiskSource) -> None:
+    """Hot-plug a read-only disk, so that AppArmor allows its whole chain.
+
+    Its locks keep the helpers of stopped merges out, without disturbing the guest.
+    """
+    disk = source.apply(disk_element(disk_target(0), "", "merged", IoLimits()))
+    etree.SubElement(disk, "readonly")
+    xml = etree.tostring(disk, encoding="unicode")
+    helper.attachDeviceFlags(xml, libvirt.VIR_DOMAIN_AFFECT_LIVE)
+
+
+def _check_read_only(connection: libvirt.virConnect, name: str, volume: str) -> None:
+    """Raise HypervisorError if the guest itself locks ``volume``, or a file below it, for writing.
+
+    A snapshot succeeds even if QEMU fails to reopen the previous top file read-only.
+    """
+    nodes = nodes_by_volume(connection.lookupByName(name))
+    while node := nodes.pop(volume, None):
+        if not node["ro"]:
+            raise HypervisorError(
+                f"the guest's QEMU has kept {volume!r} open for writing since a snapshot. Migrate "
+                "or stop the VM: its files are merged afterwards"
+            )
+        volume = name_in(node["image"].get("backing-filename", ""))
 
 
 def _prepare_guest(guest: libvirt.virDomain, merge: Merge) -> list[Mapping[str, Any]]:

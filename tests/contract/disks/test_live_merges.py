@@ -397,6 +397,22 @@ async def test_guard_file_keeps_a_second_helper_out_of_a_shared_pool(
     assert merge_guard(NAME) not in await driver.volumes("shared")
 
 
+@only_on_libvirt
+async def test_merge_names_a_backing_file_that_the_guest_has_kept_writable(node: Node) -> None:
+    driver = node.driver
+    await driver.stop(NAME, 1)
+    await driver.ensure_volume("shared", A, 1)
+    await run_guest(driver, definition(disks=(DiskSpec(name="root", size_gib=1, pool="shared"),)))
+    path = next(node.world.process.root.rglob(f"shared*/{A}"))
+    for name, mode in ((B, 0), (C, 0o600)):
+        path.chmod(mode)  # at first QEMU cannot reopen it
+        overlay = {"vda": PoolFile(pool="shared", name=name)}
+        await driver.disks.switch_to_overlays(NAME, 1, overlay, quiesced=False)
+    with pytest.raises(HypervisorError, match=f"kept '{A}' open for writing"):
+        await commit(node, B, A, "shared")
+    assert merge_guard(NAME) not in await driver.volumes("shared")
+
+
 def hold(has_begun: threading.Event, may_end: threading.Event) -> list[object]:
     has_begun.set()
     may_end.wait(60)
