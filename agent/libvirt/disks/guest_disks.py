@@ -69,6 +69,7 @@ from shared.errors import (
     DiskLocked,
     DiskMissing,
     DomainNotFound,
+    GenerationMismatch,
     HypervisorError,
     HypervisorUnavailable,
     PoolAtWork,
@@ -123,7 +124,7 @@ class LibvirtDisks:
 
         async def read_images() -> None:
             await asyncio.sleep(_RETAKE_AFTER_S)
-            with contextlib.suppress(HypervisorError):
+            with contextlib.suppress(HypervisorError, GenerationMismatch):
                 await self.attached(name, generation)  # QEMU reads from each to describe it
 
         task = asyncio.create_task(read_images())
