@@ -20,7 +20,13 @@ from agent.hypervisor.image_pool import SPACE_CHECK_PERIOD_S
 from agent.hypervisor.memory import FILE_UNUSABLE, MemoryProgress
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.storage.disk_copy import make_spare_space
-from shared.errors import FieldError, HypervisorError, HypervisorUnavailable, MemoryUnloadable
+from shared.errors import (
+    FieldError,
+    GenerationMismatch,
+    HypervisorError,
+    HypervisorUnavailable,
+    MemoryUnloadable,
+)
 from shared.messages.protocol import Desired
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile, SnapshotMemory
@@ -191,7 +197,7 @@ class MemorySnapshots:
             is_overdue = loop.time() - write.supervised_s > UNSUPERVISED_LIMIT_S
             if is_overdue or self._write_of(desired) is not write:
                 write.fault = write.fault or "the agent could not supervise the job: read its log"
-                with contextlib.suppress(HypervisorError):
+                with contextlib.suppress(HypervisorError, GenerationMismatch):
                     await self._port.abort(desired.domain_name, desired.generation)
 
     def _write_of(self, desired: Desired) -> _Write | None:
