@@ -26,8 +26,8 @@ from tests.soak.rest import delete_loose_volumes
 MEMORY_FACTOR, DESCRIPTORS_MORE, THREADS_MORE = 2.0, 100, 40
 # Each start of an agent begins its wait again.
 SPARED_S = 3 * ABANDONED_AFTER_S
-# In a line of JSON, or on the lines that follow.
-TRACEBACK = r".*Traceback \(most.*\n( .*\n)*.{0,300}"
+# On the lines that follow, or in a line of JSON.
+TRACEBACK = r"(?m)^.*Traceback \(most.*(\n( .*\n)+.{0,300})?"
 
 
 class Leftovers:
@@ -38,13 +38,12 @@ class Leftovers:
         self._idle = {node.name: _processes(node) for node in self._lab.nodes}
         self._first_seen: dict[str, float] = {}
         self._first_usage: dict[str, tuple[int, int, int]] = {}
+        self._tracebacks: list[str] = []
 
     def check_at_rest(self) -> None:
         """Raises Failed."""
         self._cell.require(self._orphans, limit_s=ABANDONED_AFTER_S + 60)
-        for log in LOG_DIR.glob("*.log"):
-            if found := re.search(TRACEBACK, log.read_text("latin-1")):
-                self._cell.history.fail(f"{log.name} has an unexpected error: {found[0]}")
+        self._note_tracebacks()
         usages = self._usages()
         self._cell.history.note(f"MiB, descriptors and threads: {usages}")
         for kind, usage in usages.items():
@@ -67,6 +66,18 @@ class Leftovers:
             for item in deleted.list():
                 deleted.purge(item.id)
         cell.require(lambda: self._remains(logs), limit_s=ABANDONED_AFTER_S + 60)
+        self._note_tracebacks()
+        if self._tracebacks:
+            cell.history.fail("\n".join(self._tracebacks))
+
+    def _note_tracebacks(self) -> None:
+        """They fail a run only at its end, so that it can find worse meanwhile."""
+        for log in LOG_DIR.glob("*.log"):
+            for found in re.finditer(TRACEBACK, log.read_text("latin-1")):
+                text = f"{log.name} has an unexpected error: {found[0]}"
+                if text not in self._tracebacks:
+                    self._tracebacks.append(text)
+                    self._cell.history.note(text)
 
     def _orphans(self) -> list[str]:
         return [
