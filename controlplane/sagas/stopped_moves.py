@@ -173,7 +173,7 @@ async def _switch(context: StepContext, vm: Vm) -> Outcome:
     source, ask = _node(context, journal.source), context.nodes.ask
     found, blockers = await stopped_vm_files(ask, context.operation.id, vm, source, for_move=True)
     if not blockers and found.stamp != move.stamp:
-        why = "its files were written to while they were copied, perhaps after virsh start"
+        why = "its files changed during the copy, as after virsh start or an interrupted merge"
         blockers = (FieldError(f"/nodes/{source.name}", "files_changed", why),)
     if blockers:
         detail = f"{vm.name!r} has changed on its node, and stays there: migrate it again"
