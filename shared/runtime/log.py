@@ -111,6 +111,15 @@ def add_context(record: logging.LogRecord) -> bool:
     return True
 
 
+def _is_wanted_from_asyncio(record: logging.LogRecord) -> bool:
+    """Drop the traceback that Python 3.11.2 logs when a child process has ended before a write.
+
+    It comes from a private future of the child's input, whenever the garbage collector frees that.
+    """
+    is_broken_pipe = record.exc_info is not None and record.exc_info[0] is BrokenPipeError
+    return not (is_broken_pipe and str(record.msg).startswith("Future exception was never"))
+
+
 def journal_entry(record: logging.LogRecord) -> dict[str, str | tuple[str, ...]]:
     """Return a record as journald's fields: systemd.journal-fields(7).
 
@@ -168,6 +177,7 @@ def set_up_logging(level: str, environ: Mapping[str, str]) -> None:
     access.propagate = False
     for handler in (*root.handlers, *access.handlers):
         handler.addFilter(add_context)
+    logging.getLogger("asyncio").addFilter(_is_wanted_from_asyncio)
     # Their information is about themselves; warnings and errors still appear.
     for name in ("asyncio", "uvicorn.error"):
         logging.getLogger(name).setLevel(logging.WARNING)
