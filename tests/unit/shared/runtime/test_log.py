@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import gc
 import json
 import logging
 import os
 import re
+import select
 import sys
 import zipfile
 from pathlib import Path
@@ -65,6 +68,23 @@ def test_there_is_one_handler_however_often_it_is_set_up() -> None:
     assert root.level == logging.DEBUG
     assert len(root.handlers) == 1
     assert isinstance(root.handlers[0].formatter, JsonFormatter)
+
+
+async def test_write_to_an_ended_child_logs_no_traceback_but_other_lost_errors_do(capsys):
+    set_up_logging("info", {})
+    child = await asyncio.create_subprocess_exec("cat", stdin=asyncio.subprocess.PIPE)
+    child.kill()
+    select.select([child.stdin.get_extra_info("pipe")], [], [], 10)  # until the pipe is broken
+    child.stdin.write(b"beat")
+    await child.wait()
+    del child
+    asyncio.Future().set_exception(ValueError("lost"))
+    await asyncio.sleep(0.05)  # the child watcher's thread ends
+    gc.collect()
+
+    logged = capsys.readouterr().err
+    assert "ValueError: lost" in logged
+    assert "BrokenPipeError" not in logged
 
 
 def test_in_the_journal_a_record_has_fields_of_its_own() -> None:
