@@ -26,6 +26,7 @@ from shared.derived.problems import problem
 from shared.derived.snapshot_memory import memory_to_write, own_memory_files
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
+    all_files,
     files_of,
     files_of_disk,
     first_file,
@@ -43,7 +44,7 @@ from shared.errors import (
 )
 from shared.messages.protocol import Desired
 from shared.model import DiskSpec, ObservedPower
-from shared.parts.attachments import DiskFiles, DiskOrigin
+from shared.parts.attachments import DiskFiles, DiskOrigin, PoolFile
 from shared.records.images import ImageOrder
 from shared.text.units import GIB
 
@@ -215,9 +216,7 @@ class Disks:
         owned = own_files(desired.vm_id, desired.spec, desired.disks)
         memory = own_memory_files(desired.disks)
         if desired.keeps_disks:
-            # Files that only a snapshot has of an attached volume would block its merges.
-            is_settled, memory = not desired.disks_change, ()
-            owned = {file for file in owned if is_settled and names_volume(file.name)}
+            owned, memory = deleted_although_kept(desired), ()
         caution = Caution.ALL_POOLS if desired.adopted else Caution.POSSIBLE
         retained = await self._hypervisor.delete_unused(
             owned.difference(memory), caution, vm_id=desired.vm_id
@@ -344,3 +343,18 @@ def _image_disk(
         attempt=desired.generation,
         key=desired.disks.key_of(spec.name),
     )
+
+
+def deleted_although_kept(desired: Desired) -> set[PoolFile]:
+    """Return the files of volumes that only snapshots have; they would block the volumes' merges.
+
+    Those that came from a standby, or were salvaged, are not named after their volume.
+    """
+    if desired.disks_change:
+        return set()
+    vm_id, spec, state = desired.vm_id, desired.spec, desired.disks
+    volumes = tuple(disk for disk in spec.disks if disk.volume is not None)
+    own = tuple(disk for disk in spec.disks if disk.volume is None)
+    of_volumes = all_files(vm_id, replace(spec, disks=volumes), state)
+    of_volumes -= all_files(vm_id, replace(spec, disks=own), state)
+    return {f for f in own_files(vm_id, spec, state) if f in of_volumes or names_volume(f.name)}

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import zlib
+from datetime import UTC, datetime
 from typing import Any
 
 import pytest
@@ -13,12 +14,13 @@ from agent.guest.uefi_variables import read_uefi_variables
 from agent.hypervisor.disk_plan import PoolVolumes
 from agent.simulated.tpms import secret_of
 from agent.storage.deleted_disks import DeletedDisks, _missing, may_change
+from agent.storage.disks import deleted_although_kept
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
 from shared.messages.deleted import ChangeMark, MarkResult
 from shared.messages.protocol import Intent, VmReport
 from shared.messages.queries import Query, QueryKind
-from shared.model import BootSpec, ObservedPower
-from shared.parts.attachments import DiskOrigin, PoolFile
+from shared.model import BootSpec, DiskSpec, ObservedPower
+from shared.parts.attachments import DiskFiles, DiskOrigin, DiskState, PoolFile, VmSnapshot
 from shared.parts.deletion import DeletionMark, KeptFiles, MarkState
 from shared.parts.spec_parts import Firmware
 from shared.parts.tpm import DesiredTpm
@@ -32,6 +34,9 @@ pytestmark = pytest.mark.virtual_clock
 
 DELETED, UNDELETED, PURGED, UNKNOWN = MarkState
 MEMORY = f"{VM}+1.memory"
+VOLUME = "volume-k3f9q2000000000000000000bb"
+FIRST, SECOND, THIRD = (f"{VOLUME}{change}.qcow2" for change in ("", "+1", "+2"))
+STANDBY_ROOT, STANDBY_DATA = (f"standby-series-1.{disk}.qcow2" for disk in ("root", "data"))
 WITH_SNAPSHOT = GIVEN | {"disks": made_of(ROOT, NEW)}
 
 
@@ -116,6 +121,32 @@ def test_undelete_needs_one_top_file_with_its_own_backing_files(
     content = PoolVolumes(sizes_bytes=dict.fromkeys(backing, 1), allocated_bytes={}, below=backing)
     found = _missing(KeptFiles(needed=(files(*tops),)), {"default": content})
     assert tuple(found) == files(*missing)
+
+
+@pytest.mark.parametrize(
+    ("in_snapshot", "in_volume", "is_changing", "deleted"),
+    [
+        ((FIRST,), (FIRST, THIRD), False, ()),
+        ((FIRST, SECOND), (FIRST, THIRD), False, (SECOND,)),
+        ((FIRST, SECOND), (FIRST, THIRD), True, ()),
+        ((STANDBY_DATA, SECOND), (THIRD,), False, (STANDBY_DATA, SECOND)),
+        ((STANDBY_DATA, SECOND), (STANDBY_DATA, THIRD), False, (SECOND,)),
+        (("vm-2-root.qcow2", SECOND), (THIRD,), False, ("vm-2-root.qcow2", SECOND)),
+        ((ROOT, SECOND), (THIRD,), False, (SECOND,)),
+    ],
+)
+def test_removal_deletes_what_only_snapshots_have_of_a_volume(
+    in_snapshot, in_volume, is_changing, deleted
+):
+    def chains(root, data):
+        return DiskFiles(disk="root", files=root), DiskFiles(disk="data", files=data)
+
+    at, earlier = datetime(2026, 1, 1, tzinfo=UTC), chains((STANDBY_ROOT, ROOT), in_snapshot)
+    snapshot = VmSnapshot(id="s", name="s", created_at=at, files=earlier)
+    state = DiskState(change=2, files=chains((NEW,), in_volume), snapshots=(snapshot,))
+    disks = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1, volume=VOLUME))
+    wanted = desired(vm_id=VM, spec=spec(disks=disks), disks=state, disks_change=is_changing)
+    assert deleted_although_kept(wanted) == set(files(*deleted))
 
 
 async def test_removal_keeps_only_the_disks_and_a_purge_deletes_them() -> None:
