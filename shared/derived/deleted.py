@@ -26,7 +26,8 @@ from shared.records.volumes import Volume
 def why_not_kept(item: Vm | Volume) -> str:
     """Return why the deletion of a VM or volume is final; empty if it can be undeleted."""
     if isinstance(item, Volume):
-        if item.salvage is not None or not all(map(names_volume, item.files)):
+        named = [*(f for f in item.files[:-1] if not f.startswith("standby-")), *item.files[-1:]]
+        if item.salvage is not None or not all(map(names_volume, named)):
             # The VM's own files get the same names if it returns to that node.
             return "it was salvaged from a VM"
         return "" if item.files else "it was never attached"

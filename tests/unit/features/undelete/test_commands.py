@@ -306,7 +306,13 @@ def test_retention_adds_up_the_watched_time(
 
 @pytest.mark.parametrize(
     ("fields", "is_kept"),
-    [({}, True), ({"files": ()}, False), ({"files": (f"{ROOT}.qcow2", TOP)}, False)],
+    [
+        ({}, True),
+        ({"files": ()}, False),
+        ({"files": (f"{ROOT}.qcow2", TOP)}, False),
+        ({"files": ("standby-series-1.data.qcow2", TOP)}, True),
+        ({"files": ("standby-series-1.data.qcow2",)}, False),
+    ],
 )
 def test_which_volumes_can_be_undeleted(fields: dict[str, Any], is_kept: bool) -> None:
     world = world_of(a_cluster(), a_node(), replace(VOLUME, **fields))
@@ -317,4 +323,4 @@ def test_which_volumes_can_be_undeleted(fields: dict[str, Any], is_kept: bool) -
         assert world.state.find(Volume, VOLUME_ID) is None
         number = deleted_in(world, VOLUME_ID).number
         world.apply(UndeleteVolume(item_id=VOLUME_ID, number=number, name=None, by=USER))
-        assert world.state.find(Volume, VOLUME_ID).files == VOLUME.files
+        assert world.state.find(Volume, VOLUME_ID).files == fields.get("files", VOLUME.files)
