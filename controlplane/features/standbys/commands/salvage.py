@@ -17,7 +17,7 @@ from controlplane.commands.resources.volumes import forget_volume
 from controlplane.commands.tpm import retain_firmware
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.disk_merges import after_pivot
-from shared.derived.vm_properties import all_files, change_of_file, files_of
+from shared.derived.vm_properties import all_files, change_of_file, disk_of_file, files_of
 from shared.journals.standby_starts import Salvage, SalvagedOn
 from shared.model import DiskSpec, Vm
 from shared.parts.attachments import DiskState
@@ -136,6 +136,12 @@ def _old_disks(vm: Vm, replaced: set[tuple[str, str | None]]) -> list[_OldDisk]:
             top = files_of(vm.id, spec, state)[0].files[-1]
             old.tops += [] if top in old.tops else [top]
             old.files |= {file.name for file in all_files(vm.id, spec, state)}
+    # The node may not have deleted these yet, such as the file of a restore that its loss ended.
+    used = {(old.disk.pool, name) for old in found.values() for name in old.files}
+    discarded = {(file.pool, file.name) for file in vm.disks.discarded} - used
+    for old in found.values():
+        own = (old.disk.pool, disk_of_file(old.tops[0]))
+        old.files |= {name for pool, name in discarded if (pool, disk_of_file(name)) == own}
     return list(found.values())
 
 
