@@ -7,7 +7,7 @@ from pathlib import Path
 
 from tests.lab.faults import disaster
 from tests.lab.layout import LabError
-from tests.soak.cell import Cell
+from tests.soak.cell import GROUP, Cell
 
 BACKUP_AGE_S = 60.0
 
@@ -27,7 +27,7 @@ def lose_and_restore(cell: Cell) -> None:
 
 
 def review(cell: Cell) -> None:
-    """Recover the newer VMs, end the holds of others, note the retained files, and confirm."""
+    """Recover the newer VMs, end holds and protections, note the retained files, and confirm."""
     cluster = cell.api.cluster
 
     def recovering() -> list[str]:
@@ -43,9 +43,12 @@ def review(cell: Cell) -> None:
     cell.require(recovering)
     cell.require(unrecovered, limit_s=60)
     for vm in cell.vms():
+        if vm.vm_group and vm.protected:  # It is from an update that the restore has lost.
+            cell.api.vms.update(vm.id, protected=False)
         for hold in (it for it in vm.status.conditions if it.reason == "changes_lost"):
             cell.history.note(f"{vm.name} is held: {hold.message}", "VMs held by a restore")
             cell.api.vms.locate(vm.id, node=vm.status.node)
     cell.retained.update(file.name for file in cluster.get_restore_review_files().items)
     cell.history.note(f"the restore has retained {sorted(cell.retained)}")
     cluster.confirm_restore()
+    cell.api.vm_groups.update(GROUP, confirm=True)
