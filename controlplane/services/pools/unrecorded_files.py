@@ -182,11 +182,14 @@ async def _read_places(context: Context, node: str | None) -> tuple[list[_Place]
 async def _recorded(context: Context, place: _Place) -> set[str]:
     """Return the volumes that a record names, and their backing files."""
     state, pool = context.state, place.pool.name
+    volumes = [stored.record for stored in state.all_of(Volume)]
     if place.node is None:
         vms = [stored.record for stored in state.all_of(Vm)]
     else:
-        vms = [state.vms[vm_id].record for vm_id in state.vm_ids_on(place.node.id)]
-    volumes = [stored.record for stored in state.all_of(Volume)]
+        # An attached volume is where its VM is; its own record may name an earlier node.
+        holders = {v.vm for v in volumes if v.vm in state.vms and v.node == place.node.id}
+        ids = {*state.vm_ids_on(place.node.id), *filter(None, holders)}
+        vms = [state.vms[vm_id].record for vm_id in ids]
     series = [stored.record for stored in state.all_of(StandbySeries)]
     deleted = [stored.record for stored in state.all_of(Deleted)]
 

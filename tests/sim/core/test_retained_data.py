@@ -18,11 +18,12 @@ from controlplane.services.pools.unrecorded_files import (
     recover_volume,
 )
 from controlplane.services.resources.named_resources import delete_item
-from controlplane.services.schemas.requests import GrowOrder, NewSnapshot
+from controlplane.services.schemas.requests import GrowOrder, MigrateOrder, NewSnapshot
 from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import grow_disk, revert_vm, take_snapshot
 from controlplane.services.vm.displaced import LocateOrder, locate_vm
+from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm
 from controlplane.services.vm.volumes import (
     VOLUMES,
@@ -213,6 +214,22 @@ def test_a_newer_volume_stays_attached_in_any_recorded_pool(is_stopped: bool, po
         assert contents(bench.node, bench.vm)["data"] == {1: 11}
 
     run(story, nodes=2)
+
+
+def test_a_volume_is_listed_on_the_node_that_its_vm_has_left() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        await attach_new_volume(bench, "data")
+        context, old = bench.cluster.context(), bench.node
+        await bench.succeeds(detach_volume(context, ADMIN, "data"))
+        await bench.succeeds(attach_volume(context, ADMIN, "data", AttachOrder(vm=NAME)))
+        await do(bench, migrate_vm, MigrateOrder())
+        await restore(bench, await Disaster(bench).back_up())
+        name = f"{bench.vm.spec.disks[-1].volume}.qcow2"
+        old.state.pools["default"][name] = 1
+        assert [(file.node, file.name) for file in await listed(bench)] == [(old.name, name)]
+
+    run(story)
 
 
 def test_a_volume_that_a_guest_still_uses_is_recovered_in_place() -> None:
