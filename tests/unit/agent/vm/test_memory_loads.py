@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 from functools import partial
 from unittest.mock import AsyncMock
 
@@ -14,7 +15,7 @@ from agent.hypervisor.port import DomainInfo
 from agent.libvirt.xml.saved_domain import xml_for_load
 from agent.storage.memory_snapshots import MemorySnapshots, must_pause
 from agent.vm.memory_loads import is_memory_unused
-from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
 from shared.model import ObservedPower
 from shared.parts.attachments import PendingResume, PoolFile, SnapshotMemory
 from shared.text.units import MIB
@@ -74,6 +75,26 @@ async def test_partial_file_stays_while_it_explains_a_pause() -> None:
     with pytest.raises(HypervisorUnavailable):
         await MemorySnapshots(hypervisor).begin(desired(), MEMORY, {}, {})
     hypervisor.delete_volume.assert_not_called()
+
+
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize("error", [HypervisorError("stopped"), GenerationMismatch("restarted")])
+async def test_guest_may_stop_or_restart_before_a_forgotten_job_is_aborted(error) -> None:
+    hypervisor = AsyncMock()
+    hypervisor.domain.return_value = None
+    hypervisor.pools.space.reserve_bytes = lambda _pool: 0
+    hypervisor.memory.spare_bytes.return_value = 1024 * MIB
+    hypervisor.memory.snapshot.side_effect = partial(write_for, 60)
+    hypervisor.memory.abort.side_effect = error
+    snapshots, earlier = MemorySnapshots(hypervisor), asyncio.all_tasks()
+    await snapshots.begin(desired(), MEMORY, {}, {})
+    snapshots.forget(desired().vm_id)
+    await asyncio.gather(*(asyncio.all_tasks() - earlier))
+    hypervisor.memory.abort.assert_awaited()
+
+
+async def write_for(seconds: float, *_: object) -> None:
+    await asyncio.sleep(seconds)
 
 
 def domain_xml(uuid: str, *disks: tuple[str, str, str]) -> str:
