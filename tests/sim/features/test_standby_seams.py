@@ -314,3 +314,25 @@ def test_undeleted_vm_leaves_no_standby_file_that_only_its_snapshot_had():
         assert not standby_files()
 
     run(story, backups=True)
+
+
+def test_salvaged_volume_takes_the_file_of_an_interrupted_restore_with_it():
+    async def story(bench):
+        await bench.protect(LOCAL, on_node_loss="restart")
+        context, old = bench.cluster.context(), bench.node
+        await add_vault(bench.cluster)
+        await bench.succeeds(back_up_vm(context, ADMIN, "web-1", NewBackup(target=TARGETS[0])))
+        await bench.succeeds(act_on_vm(context, ADMIN, "web-1", VmAction.STOP))
+        (series,) = context.state.all_of(BackupSeries)
+        earlier, over = set(old.found().volumes), RestoreOrder(into=RestoreInto.SAME_VM)
+        await restore_backup(context, ADMIN, series.record.backups[-1].id, over)
+        await bench.until(lambda: set(old.found().volumes) - earlier)
+        await bench.lose_node()
+        await bench.until(lambda: bool(bench.vm.disks.discarded))
+        await bench.start_from()
+        old.boot()
+        await asyncio.sleep(30)
+        await delete_salvaged(bench)
+        await bench.until(lambda: not any(n.startswith(bench.vm_id) for n in old.found().volumes))
+
+    run(story, backups=True)
