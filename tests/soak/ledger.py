@@ -41,7 +41,7 @@ class Guest:
 
     ``rewinds``: requests may take its disk back to these blocks. ``doubted``: a boot after the loss
     of a node found only this block, which a start from a standby copy may explain.
-    ``doubted_at``: when the guest had last written before that boot.
+    ``doubted_last``: the guest's last block before that boot, written at ``doubted_at``.
     """
 
     name: str
@@ -54,6 +54,7 @@ class Guest:
     has_panicked: bool = False
     rewinds: Floor = ()
     doubted: Block | None = None
+    doubted_last: Block = EMPTY
     doubted_at: float = 0.0
     trail: list[tuple[float, Floor]] = field(default_factory=lambda: [(0.0, (EMPTY,))])
     turns: list[tuple[float, tuple[str, int]]] = field(default_factory=list)
@@ -72,6 +73,9 @@ class Ledger:
         self.has_migrated = has_migrated
         self._history = history
         self._parents: dict[int, Block] = {}
+        # By the last block before a failover: the block that it started from. A copy that is made
+        # before the new boot's first line has only that one.
+        self._fallbacks: dict[Block, Block] = {}
         self._promised: dict[str, Floor] = {}
         self._stalls: list[tuple[float, float]] = []
         self._lock = threading.RLock()
@@ -80,6 +84,7 @@ class Ledger:
         return self.guests.setdefault(vm_id, Guest(vm_id))
 
     def descends(self, found: Block, floor: Floor) -> bool:
+        floor += tuple(self._fallbacks[old] for old in floor if old in self._fallbacks)
         while not any(found.boot == old.boot and found.number >= old.number for old in floor):
             if found.boot not in self._parents:
                 return False
@@ -138,6 +143,7 @@ class Ledger:
         is_this_loss = missing is not None and missing[1] > guest.doubted_at - READ_LAG_S
         if not (is_this_loss and self.descends(guest.doubted, guest.floor_at(missing[0]))):
             self._fail(guest, f"has lost blocks: it found {guest.doubted}, and may miss {missing}")
+        self._fallbacks[guest.doubted_last] = guest.doubted
         guest.doubted = None
 
     def complained(self, vm_id: str, boot: int, text: str) -> None:
@@ -183,7 +189,7 @@ class Ledger:
         if self.descends(found, (guest.last, *guest.rewinds)):
             return
         if guest.lost_node and guest.doubted is None:
-            guest.doubted, guest.doubted_at = found, guest.wrote_at
+            guest.doubted, guest.doubted_last, guest.doubted_at = found, guest.last, guest.wrote_at
         else:
             self._fail(guest, f"has lost blocks: it found {found}, after it wrote {guest.last}")
 

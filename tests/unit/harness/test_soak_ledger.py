@@ -94,6 +94,28 @@ def test_only_the_stated_loss_of_this_failover_explains_them(story, missing, fai
     assert (story.guest.doubted, "has lost blocks" in story.history.failure) == (None, fails)
 
 
+@pytest.mark.parametrize(
+    ("copied_at", "found", "fails"),
+    [
+        (19, Block(1, 7), False),
+        (19, Block(1, 6), True),
+        (9, Block(1, 7), True),
+        (20, Block(2, 8), False),
+        (20, Block(1, 7), True),
+    ],
+)
+def test_a_copy_made_during_a_failovers_boot_may_lack_only_its_loss(story, copied_at, found, fails):
+    story.guest.lost_node = True
+    story.boot(Block(1, 7))
+    story.ledger.explain_loss(VM, (7, 12))
+    story.ledger.wrote(VM, "n1", Block(2, 9), Block(1, 7), 21)
+    story.boot(found, boot=3, at=40)
+
+    story.ledger.explain_loss(VM, (copied_at, 30))
+
+    assert ("has lost blocks" in story.history.failure) == fails
+
+
 def test_a_disk_from_before_a_revert_does_not_count_for_its_higher_numbers(story):
     story.ledger.may_stop(VM, 11, story.guest.floor_at(3))
     story.boot(Block(1, 3))
