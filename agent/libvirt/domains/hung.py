@@ -40,7 +40,12 @@ def would_block(domain: libvirt.virDomain) -> bool:
         return False
     end, longest_ms = time.monotonic() + HUNG_AFTER_MS / 1_000, 0
     while True:
-        state, _, for_ms = domain.controlInfo(0)
+        try:
+            state, _, for_ms = domain.controlInfo(0)
+        except libvirt.libvirtError as error:
+            if error.get_error_code() != libvirt.VIR_ERR_OPERATION_INVALID:  # it has just stopped
+                raise
+            return False
         if state not in _BUSY:
             return False
         # For a job, libvirt reports the age of the whole job, not of the last command.

@@ -77,6 +77,15 @@ def test_qemu_that_is_always_busy_hangs_only_if_one_command_lasts(
     assert would_block(domain) is blocks
 
 
+def test_guest_that_stops_while_it_is_read_does_not_block() -> None:
+    stopped = libvirt.libvirtError("domain is not running")
+    stopped.err = (libvirt.VIR_ERR_OPERATION_INVALID, 0, "", 0, "", "", "", 0, 0)
+    domain = Mock(spec=libvirt.virDomain)
+    domain.connect.return_value.getLibVersion.return_value = 11_003_000
+    domain.controlInfo.side_effect = stopped
+    assert would_block(domain) is False
+
+
 @pytest.mark.parametrize("starts", [False, True])
 def test_a_guest_that_starts_while_it_is_undefined_is_not_taken_for_removed(starts: bool) -> None:
     """libvirt keeps such a guest running, as a transient domain."""
