@@ -95,13 +95,13 @@ class Site:
 
 @pytest.fixture
 async def site(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> AsyncIterator[Site]:
-    facts = simulated_agent._facts
+    facts = simulated_agent.facts_of
 
     def elsewhere(node: WitnessNode) -> object:
         """A node with etcd's address would be skipped, as its only member's host."""
         return replace(facts(node), address=f"127.0.0.1{node.name[1]}", relay_address=node.address)
 
-    monkeypatch.setattr(simulated_agent, "_facts", elsewhere)
+    monkeypatch.setattr(simulated_agent, "facts_of", elsewhere)
     async with new_world(SHORT_LEASE) as world, AsyncExitStack() as stack:
         site = Site(world, tmp_path, stack)
         for name in site.nodes:
