@@ -365,6 +365,7 @@ class Cells:
         letter = webhooks.FailedDelivery(seq=event["seq"], at=now, tries=10, why="no", status=400)
         kinds = {"unattached": advice.Dismissal(at=now, by="ada")}
         return [
+            webhooks.Backlog(id=webhook["id"], retries=(letter,)),
             webhooks.DeadLetters(id=webhook["id"], letters=(letter,)),
             advice.Dismissals(id=volume["id"], tenant="default", kinds=kinds),
         ]
