@@ -11,6 +11,7 @@ from shared.model import Vm, VmSpec
 from shared.parts.live.changes import (
     CPU_LIMIT_MIN,
     MEMORY_BLOCK_MIB,
+    SOCKET_CORES_MAX,
     VCPUS_GROWN_MAX,
     ChangeKind,
     GrowthLimits,
@@ -49,6 +50,9 @@ def setting_faults(spec: VmSpec) -> Iterator[FieldError]:
         cores = spec.max_vcpus // spec.sockets
         if ((spec.sockets - 1) << (cores - 1).bit_length()) + cores > VCPUS_GROWN_MAX:
             message = f"QEMU cannot number {spec.sockets} sockets of {cores} cores: lower it"
+            yield FieldError("/spec/max_vcpus", "too_large", message)
+        elif cores > SOCKET_CORES_MAX:
+            message = f"a socket has at most {SOCKET_CORES_MAX} cores: lower it, or add sockets"
             yield FieldError("/spec/max_vcpus", "too_large", message)
     if 0 < spec.cpu_limit < CPU_LIMIT_MIN:
         message = f"must be at least {CPU_LIMIT_MIN}, or 0 for no limit"

@@ -21,6 +21,8 @@ CpuLimit = Annotated[float, Meta(ge=0, le=256)]
 CPU_LIMIT_MIN = 0.1
 # More needs an IOMMU in the guest.
 VCPUS_GROWN_MAX = 255
+# With more, QEMU 10 does not start a machine type that has SMBIOS 2, such as those of QEMU 7.2.
+SOCKET_CORES_MAX = 254
 MaxVcpus = Annotated[int, Meta(ge=1, le=VCPUS_GROWN_MAX)]
 # With the DIMM slots and PCI windows, more exceeds the 40 address bits of QEMU's named CPU models.
 MaxMemoryMib = Annotated[int, Meta(ge=128, le=896 * 1024)]

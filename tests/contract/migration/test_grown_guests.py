@@ -19,6 +19,7 @@ from agent.libvirt.live.qemu import LIVE
 from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.model import BootSpec, DiskSpec
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
+from shared.parts.live.changes import SOCKET_CORES_MAX, VCPUS_GROWN_MAX
 from shared.parts.spec_parts import Firmware
 from tests.contract.libvirt_process import LibvirtProcess
 from tests.contract.migration.migration_worlds import LibvirtMigrationWorld
@@ -280,7 +281,8 @@ async def test_guest_with_the_largest_maxima_boots_and_grows(
     world: LibvirtMigrationWorld, cpu: str, sockets: int | None, firmware: Firmware
 ) -> None:
     driver = world.one.driver
-    wanted = growing(max_vcpus=255, max_memory_mib=896 * 1024, sockets=sockets, memory_mib=512)
+    vcpus = SOCKET_CORES_MAX if sockets == 1 else VCPUS_GROWN_MAX
+    wanted = growing(max_vcpus=vcpus, max_memory_mib=896 * 1024, sockets=sockets, memory_mib=512)
     boot: BootSpec = replace(wanted.spec.boot, firmware=firmware)
     await run_guest(driver, replace(with_spec(wanted, boot=boot), cpu=cpu))
     await until_online(driver, 1, 512)

@@ -352,6 +352,13 @@ async def test_a_maximum_needs_an_apic_id_for_each_vcpu(world: LiveWorld) -> Non
     await world.call(WEB, {"spec": {"max_vcpus": 192}})
 
 
+async def test_a_maximum_fits_the_core_count_of_smbios_2(world: LiveWorld) -> None:
+    world.put(spec=replace(world.record.spec, sockets=1))
+    faults = await world.faults(WEB, {"spec": {"max_vcpus": 255}})
+    assert "at most 254 cores" in faults["/spec/max_vcpus"]
+    await world.call(WEB, {"spec": {"max_vcpus": 254}})
+
+
 async def test_saved_memory_needs_the_maxima_of_its_guest(world: LiveWorld) -> None:
     vm = world.record
     node = world.state.find(Node, vm.status.node or "")
