@@ -292,7 +292,8 @@ async def test_a_restored_hub_reaches_its_cells_and_revives_no_right(
 
     assert await asyncio.to_thread(hub.replica.terminate) == 0
     await lab.stack.enter_async_context(another_etcd(hub))
-    assert (await restore(hub, backup, "--yes")).code == 0
+    # As if its audit log were lost, from which a restore repeats revocations.
+    assert (await restore(hub, backup, "--yes", "--undo-revocations")).code == 0
     await asyncio.to_thread(hub.replica.restart)
 
     async def withholds() -> bool:
