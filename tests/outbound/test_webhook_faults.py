@@ -100,6 +100,8 @@ async def test_faulty_receivers_miss_nothing_and_delay_nobody(tmp_path: Path, aw
         events = await _make_events(api)
 
         await receivers.get(("good", "slow"), events)
+        # Later, the leader probes each idle receiver on a new connection.
+        connections = of["good"].connections
         _check_signatures(of["good"].taken, secret)
         await _check_reasons(api)
         await asyncio.sleep(away_s)
@@ -117,7 +119,7 @@ async def test_faulty_receivers_miss_nothing_and_delay_nobody(tmp_path: Path, aw
         assert receivers.refused[0].id in {each.id for each in of["picky"].taken}
         for name in ("good", "slow", "away", "gone"):
             assert are_in_order(of[name].taken), name
-        assert of["good"].connections <= 8 < len(of["good"].requests) == len(events)
+        assert connections <= 8 < len(of["good"].requests) == len(events)
         for name in mended:
             await delivery_in(api, name, DeliveryPhase.WORKING)
             assert (await api.get(WebhookView, f"/webhooks/{name}")).dead_letters == 0
