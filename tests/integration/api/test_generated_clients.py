@@ -44,6 +44,7 @@ SPEC = {"vcpus": 1, "memory_mib": 256, "boot": {"kernel": "tiny-kernel"}}
 PYTHON_SETTINGS = {
     "content_type_overrides": {
         "image/png": "application/octet-stream",
+        "application/vnd.novacron.disks": "application/octet-stream",
         "application/x-ndjson": "text/plain",
         "application/x-pem-file": "text/plain",
     }
