@@ -144,6 +144,8 @@ class LibvirtWorld:
         self.process.start()
 
     def new_driver(self) -> contextlib.AbstractAsyncContextManager[Hypervisor]:
+        if self.driver.pools.is_ceph("default"):
+            return _driver_with_ceph(self.process, "default")
         return libvirt_driver(libvirt_settings(self.process))
 
 
@@ -190,12 +192,8 @@ async def libvirt_driver(settings: LibvirtSettings) -> AsyncIterator[LibvirtDriv
 
 
 @contextlib.asynccontextmanager
-async def ceph_driver(
-    process: LibvirtProcess, pool: str = "default"
-) -> AsyncIterator[LibvirtDriver]:
-    """Run a driver that has one of the pools ``default`` and ``shared`` in Ceph."""
+async def _driver_with_ceph(process: LibvirtProcess, pool: str) -> AsyncIterator[LibvirtDriver]:
     ceph, settings = shared_ceph(), libvirt_settings(process)
-    ceph.connect(process.pid)
     settings = replace(
         settings,
         pools=tuple({*settings.pools} - {pool}),
@@ -208,10 +206,24 @@ async def ceph_driver(
         try:
             yield driver
         finally:
+            await driver.pools.close()
+
+
+@contextlib.asynccontextmanager
+async def ceph_driver(
+    process: LibvirtProcess, pool: str = "default"
+) -> AsyncIterator[LibvirtDriver]:
+    """Run a driver that has one of the pools ``default`` and ``shared`` in Ceph."""
+    ceph, other = shared_ceph(), "shared" if pool == "default" else "default"
+    ceph.connect(process.pid)
+    async with _driver_with_ceph(process, pool) as driver:
+        try:
+            yield driver
+        finally:
             await driver.pools.close()  # it may still be deleting images
             ceph.empty()
-            for name in await driver.volumes(settings.pools[0]):
-                await driver.delete_volume(settings.pools[0], name)
+            for name in await driver.volumes(other):
+                await driver.delete_volume(other, name)
 
 
 def storage_driver(

@@ -8,6 +8,7 @@ from __future__ import annotations
 import json
 import os
 import subprocess
+from collections import Counter
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Protocol
@@ -115,7 +116,8 @@ def written_blocks(raw: Path) -> Iterator[tuple[int, int]]:
                 return  # only holes are left
             offset -= offset % BLOCK_BYTES
             data = os.pread(file.fileno(), BLOCK_BYTES, offset)
-            assert data == data[:1] * BLOCK_BYTES, "a block is written as a whole"
+            is_whole = data == data[:1] * BLOCK_BYTES
+            assert is_whole, f"block {offset // BLOCK_BYTES} is not uniform: {Counter(data)}"
             if data[0]:
                 yield offset // BLOCK_BYTES, data[0]
             offset += BLOCK_BYTES

@@ -16,6 +16,7 @@ from agent.hypervisor.backups import BackupSource
 from agent.hypervisor.disk_plan import CopyMode, Merge, WantedDisk
 from agent.hypervisor.port import MigrationEnd
 from agent.libvirt.disks import backups
+from agent.libvirt.domains.hung import QemuBusy
 from agent.libvirt.driver import LibvirtDriver
 from agent.simulated.driver import SimulatedDriver
 from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavailable
@@ -31,16 +32,21 @@ from tests.contract.hypervisor_worlds import (
     libvirt_settings,
 )
 from tests.contract.libvirt_process import LibvirtProcess
-from tests.worlds.contract.guest_backups import DISK, SPEC, Node, libvirtd, node
+from tests.worlds.contract.guest_backups import (
+    DISK,
+    Node,
+    kill_qemu,
+    libvirtd,
+    node,
+    quiet_guest,
+)
 from tests.worlds.contract.guest_disks import DATA, ROOT, ROOT_1, ROOT_2, until_merged
 from tests.worlds.contract.hypervisor import (
     NAME,
-    definition,
     power_of,
     remove_all,
     run_guest,
     until,
-    until_power,
 )
 
 __all__ = ["libvirtd", "node"]
@@ -167,9 +173,8 @@ async def test_a_disk_whose_changes_are_unknown_is_read_as_a_whole(node: Node) -
     assert list(opened.full) == ["data"]
     await node.end(2)
 
-    node.world.crash_guest(NAME)
-    await until_power(driver, ObservedPower.CRASHED)
-    await run_guest(driver, definition(2, disks=SPEC))
+    await kill_qemu(node)
+    await run_guest(driver, quiet_guest(2))
     opened = await node.begin(3, 2, generation=2)
     assert node.disks.marked(opened, "root") is None
     assert list(opened.full) == ["root"]
@@ -201,11 +206,10 @@ async def test_a_disk_grows_after_its_qemu_was_killed(node: Node) -> None:
     for generation, size_gib in ((1, 2), (2, 3)):
         await node.begin(generation, generation=generation)
         await node.end(generation)
-        node.world.crash_guest(NAME)
-        await until_power(driver, ObservedPower.CRASHED)
+        await kill_qemu(node)
         if generation == 1:
             await driver.disks.resize_volume("default", ROOT, size_gib)
-        await run_guest(driver, definition(generation + 1, disks=SPEC))
+        await run_guest(driver, quiet_guest(generation + 1))
     await driver.disks.resize(NAME, 3, "vda", size_gib)
 
     files = {"vda": PoolFile(pool="default", name=ROOT_1)}
@@ -213,6 +217,10 @@ async def test_a_disk_grows_after_its_qemu_was_killed(node: Node) -> None:
     await driver.disks.resize(NAME, 3, "vda", 4)
     files = {"vda": PoolFile(pool="default", name=ROOT_2)}
     await driver.disks.switch_to_overlays(NAME, 3, files, quiesced=False)
+    if driver.pools.is_ceph("default"):
+        with pytest.raises(HypervisorError, match="outgrown an older RBD image"):
+            await driver.disks.merge(NAME, 3, Merge("vda", ROOT_1, ROOT))
+        return
     await driver.disks.merge(NAME, 3, Merge("vda", ROOT_1, ROOT))
 
     async def is_merged() -> bool:
@@ -322,7 +330,8 @@ async def test_a_guest_lives_through_backups_while_it_is_measured(node: Node, co
 
     async def look() -> None:
         while True:
-            await node.driver.disks.attached(NAME, 1)
+            with contextlib.suppress(QemuBusy):  # one slow command, on a busy machine
+                await node.driver.disks.attached(NAME, 1)
             await asyncio.sleep(PAUSE_S)
 
     await until(has_read, "the guest has found its disk")

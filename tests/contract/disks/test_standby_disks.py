@@ -19,15 +19,20 @@ from shared.messages.standby_orders import CapturedDisk
 from shared.model import ObservedPower
 from shared.text.units import GIB, MIB
 from tests.contract.hypervisor_worlds import LibvirtWorld, SimulatedWorld
-from tests.worlds.contract.guest_backups import DISK, SPEC, Node, libvirtd, node
+from tests.worlds.contract.guest_backups import (
+    DISK,
+    Node,
+    kill_qemu,
+    libvirtd,
+    node,
+    quiet_guest,
+)
 from tests.worlds.contract.guest_disks import DATA, ROOT
 from tests.worlds.contract.hypervisor import (
     NAME,
-    definition,
     power_of,
     run_guest,
     until,
-    until_power,
 )
 from tests.worlds.contract.standby_disks import (
     begin,
@@ -123,10 +128,9 @@ async def test_backups_and_standbys_keep_each_others_marks_but_not_broken_ones(n
         await driver.standbys.prepare_capture(source(3, generation=2))
 
     await capture(node, source(3))
-    node.world.crash_guest(NAME)
-    await until_power(driver, ObservedPower.CRASHED)
+    await kill_qemu(node)
     assert (await capture(node, source(4, 3, generation=0)))[0].why_whole
-    await run_guest(driver, definition(2, disks=SPEC))
+    await run_guest(driver, quiet_guest(2))
     assert not (await capture(node, source(5, 4, generation=2)))[0].why_whole
 
 
@@ -157,6 +161,14 @@ async def test_standbys_and_migrations_keep_each_others_bitmaps(node: Node) -> N
             check_foreign_capture(copy, data[:HEAD_BYTES], len(data))
 
 
+def _throttle_capture(world: LibvirtWorld) -> None:
+    """Ask QEMU itself: for ``virsh blockjob``, libvirt 11 knows no job of a backup."""
+    monitor = ("qemu-monitor-command", NAME)
+    (job,) = json.loads(world.process.virsh(*monitor, '{"execute": "query-block-jobs"}'))["return"]
+    order = {"execute": "block-job-set-speed", "arguments": {"device": job["device"], "speed": 1}}
+    assert "return" in json.loads(world.process.virsh(*monitor, json.dumps(order)))
+
+
 async def test_capture_that_was_ended_is_not_complete_and_loses_no_marks(node: Node) -> None:
     driver = node.driver
     await capture(node, source(1))
@@ -167,7 +179,7 @@ async def test_capture_that_was_ended_is_not_complete_and_loses_no_marks(node: N
         node.disks.write(NAME, "vda", 2, 1, blocks=8000)
     await begin(node, source(2, 1))
     if isinstance(node.world, LibvirtWorld):
-        node.world.process.virsh("blockjob", NAME, "vda", "--bandwidth", "1")
+        _throttle_capture(node.world)
 
     await driver.standbys.end_leftovers()
 
@@ -183,7 +195,7 @@ async def test_start_ends_the_capture_of_a_stopped_vm(node: Node) -> None:
     await begin(node, source(1, generation=0))
     assert [each.name for each in await driver.domains()] == [NAME]
 
-    await run_guest(driver, definition(2, disks=SPEC))
+    await run_guest(driver, quiet_guest(2))
 
     with pytest.raises(HypervisorError):
         await driver.standbys.capture_progress(source(1, generation=0))
@@ -228,7 +240,7 @@ async def test_capture_is_exact_or_fails_when_libvirtd_dies(node: Node, after_s:
     generation = 1
     if (await node.driver.check_source(NAME, 1)).blockers:  # see the next test
         await node.driver.stop(NAME, 1)
-        await run_guest(node.driver, definition(generation := 2, disks=SPEC))
+        await run_guest(node.driver, quiet_guest(generation := 2))
     (third,) = await capture(node, source(3, 1, generation))
     assert not third.why_whole
     assert await shows(node, third.file.name) == expected
@@ -265,7 +277,7 @@ async def test_job_that_libvirt_cannot_end_is_named_with_its_remedy(node: Node) 
     assert "stop the VM and start it again" in blocker.message
     assert await node.driver.migration_end(NAME) is not None
     await node.driver.stop(NAME, 1)
-    await run_guest(node.driver, definition(2, disks=SPEC))
+    await run_guest(node.driver, quiet_guest(2))
     await capture(node, source(1, generation=2))
 
 
