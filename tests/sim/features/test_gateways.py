@@ -132,12 +132,12 @@ def test_gateway_stays_after_a_fault_of_the_leader(fault: LeaderFault) -> None:
     async def story(bench: RouterBench) -> None:
         await bench.begin_routed()
         old = bench.leader
-        mend = fault(bench, old)
+        recover = fault(bench, old)
         try:
             await bench.stays_reachable(30)
             assert (bench.leader is old, bench.state, bench.moves) == (False, OvnState.SERVING, [])
         finally:
-            mend()  # A frozen replica cannot stop.
+            recover()  # A frozen replica cannot stop.
 
     run(story, replicas=2)
 
