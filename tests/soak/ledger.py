@@ -42,6 +42,7 @@ class Guest:
     ``rewinds``: requests may take its disk back to these blocks. ``doubted``: a boot after the loss
     of a node found only this block, which a start from a standby copy may explain.
     ``doubted_last``: the guest's last block before that boot, written at ``doubted_at``.
+    ``losses``: the periods whose changes its failovers have lost, as the API states them.
     """
 
     name: str
@@ -56,6 +57,7 @@ class Guest:
     doubted: Block | None = None
     doubted_last: Block = EMPTY
     doubted_at: float = 0.0
+    losses: set[tuple[float, float]] = field(default_factory=set)
     trail: list[tuple[float, Floor]] = field(default_factory=lambda: [(0.0, (EMPTY,))])
     turns: list[tuple[float, tuple[str, int]]] = field(default_factory=list)
 
@@ -137,11 +139,12 @@ class Ledger:
             guest.last, guest.wrote_at = block, at
             guest.trail.append((at, (block, *guest.rewinds)))
 
-    def explain_loss(self, vm_id: str, missing: tuple[float, float] | None) -> None:
-        """End a doubt with the period whose changes the VM's last failover has lost, if any."""
+    def explain_loss(self, vm_id: str) -> None:
+        """End a doubt with the losses of all failovers since the guest's last line."""
         guest = self.guest(vm_id)
-        is_this_loss = missing is not None and missing[1] > guest.doubted_at - READ_LAG_S
-        if not (is_this_loss and self.descends(guest.doubted, guest.floor_at(missing[0]))):
+        recent = (loss for loss in guest.losses if loss[1] > guest.doubted_at - READ_LAG_S)
+        missing = min(recent, default=None)
+        if not (missing and self.descends(guest.doubted, guest.floor_at(missing[0]))):
             self._fail(guest, f"has lost blocks: it found {guest.doubted}, and may miss {missing}")
         self._fallbacks[guest.doubted_last] = guest.doubted
         guest.doubted = None

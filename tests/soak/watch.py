@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import threading
+import time
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -33,17 +34,21 @@ class Watch:
         cell = self._cell
         while not self.ended.wait(FAILOVER_PERIOD_S):
             for vm_id, guest in list(cell.ledger.guests.items()):
-                if guest.doubted is None:
+                # A guest may fail over twice before it prints a line. The API has only the last.
+                is_down = guest.lost_node and time.time() - guest.wrote_at > FAILOVER_PERIOD_S
+                is_doubted = guest.doubted is not None
+                if not (is_down or is_doubted):
                     continue
                 with contextlib.suppress(ClientError):
                     start = cell.api.vms.get(vm_id, latest=True).status.standby_start
-                    text = f"{guest.name} has lost the changes since {start and start.missing_from}"
-                    cell.history.note(text, "starts from a standby copy")
-                    missing = start and (
-                        start.missing_from.timestamp() - SLACK_S,
-                        start.missing_until.timestamp(),
-                    )
-                    cell.ledger.explain_loss(vm_id, missing)
+                    since = start and start.missing_from
+                    if start:
+                        until = start.missing_until
+                        guest.losses.add((since.timestamp() - SLACK_S, until.timestamp()))
+                    if is_doubted:
+                        text = f"{guest.name} has lost the changes since {since}"
+                        cell.history.note(text, "starts from a standby copy")
+                        cell.ledger.explain_loss(vm_id)
 
     def check_processes(self) -> None:
         """Fail if a VM had two QEMUs, and the newer one was no destination of a migration."""

@@ -83,13 +83,21 @@ def test_blocks_that_a_lost_node_has_taken_await_an_explanation(story):
 
 
 @pytest.mark.parametrize(
-    ("missing", "fails"), [((7, 12), False), ((8, 12), True), ((7, -30), True), (None, True)]
+    ("losses", "fails"),
+    [
+        ({(7, 12)}, False),
+        ({(8, 12)}, True),
+        ({(7, -30)}, True),
+        (set(), True),
+        ({(7, 12), (14, 18)}, False),
+        ({(7, -30), (14, 18)}, True),
+    ],
 )
-def test_only_the_stated_loss_of_this_failover_explains_them(story, missing, fails):
-    story.guest.lost_node = True
+def test_only_the_losses_of_failovers_since_the_last_line_explain_them(story, losses, fails):
+    story.guest.lost_node, story.guest.losses = True, losses
     story.boot(Block(1, 7))
 
-    story.ledger.explain_loss(VM, missing)
+    story.ledger.explain_loss(VM)
 
     assert (story.guest.doubted, "has lost blocks" in story.history.failure) == (None, fails)
 
@@ -107,11 +115,13 @@ def test_only_the_stated_loss_of_this_failover_explains_them(story, missing, fai
 def test_a_copy_made_during_a_failovers_boot_may_lack_only_its_loss(story, copied_at, found, fails):
     story.guest.lost_node = True
     story.boot(Block(1, 7))
-    story.ledger.explain_loss(VM, (7, 12))
+    story.guest.losses = {(7, 12)}
+    story.ledger.explain_loss(VM)
     story.ledger.wrote(VM, "n1", Block(2, 9), Block(1, 7), 21)
     story.boot(found, boot=3, at=40)
 
-    story.ledger.explain_loss(VM, (copied_at, 30))
+    story.guest.losses = {(copied_at, 30)}
+    story.ledger.explain_loss(VM)
 
     assert ("has lost blocks" in story.history.failure) == fails
 
