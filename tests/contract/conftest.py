@@ -30,6 +30,8 @@ from tests.lab.ceph import Ceph, shared_ceph
 _STARTERS = frozenset({"libvirtd", "libvirt_process", "libvirt_pair", "pair"})
 
 
+# Otherwise its place among the hooks, and so the tests' IDs, depend on the paths that pytest got.
+@pytest.hookimpl(trylast=True)
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
     if _STARTERS.isdisjoint(vars(metafunc.module)):
         return
