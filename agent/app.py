@@ -360,6 +360,7 @@ class Agent:
         pools, listings = ports.hypervisor.pools, PoolListings(ports.disks)
         others[QueryKind.POOL] = partial(answer_pool_query, pools, self._vms.markers, listings)
         others[QueryKind.DISK_MOVE] = self._vms.disks.moves.answer
+        others[QueryKind.PIVOT] = self._vms.disks.changes.pivots.answer
         others[QueryKind.REVERT] = partial(
             answer_revert_query, self._vms.disks.changes, self.fence, self.reconciler.desired
         )

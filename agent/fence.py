@@ -370,14 +370,14 @@ class Fence:
 
         await self._change(vm_id, completed)
 
-    async def record_pivot(self, vm_id: str, known: PivotFacts) -> None:
+    async def record_pivot(self, vm_id: str, known: PivotFacts | None) -> None:
         """Persist a VM's last pivot. One that has replaced a file counts as a move in its pool."""
 
         def recorded(facts: VmFacts) -> VmFacts:
-            pivot, facts = known.pivot, replace(facts, pivot=known)
-            if pivot.is_overlay or not (known.is_made and known.is_clean):
+            facts = replace(facts, pivot=known)
+            if known is None or known.pivot.is_overlay or not (known.is_made and known.is_clean):
                 return facts
-            own = disk_of_file(pivot.new)
+            pivot, own = known.pivot, disk_of_file(known.pivot.new)
             moves = (m for m in facts.made_moves if disk_of_file(m.files[-1].copy) == own)
             move = DiskMove(
                 operation=pivot.new,

@@ -75,7 +75,7 @@ from controlplane.reconcilers.resources.ceph_images import DeleteBaseImages
 from controlplane.reconcilers.resources.image_release import ReleaseImages
 from controlplane.reconcilers.resources.saved_firmware import PruneSavedFirmware
 from controlplane.reconcilers.resources.temporary_snapshots import DropTemporarySnapshots
-from controlplane.reconcilers.resources.volumes import DeleteVolumes
+from controlplane.reconcilers.resources.volumes import ConcludeVolumePivots, DeleteVolumes
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.replica.ports import Bootstrap
 from controlplane.sagas.context import (
@@ -383,6 +383,7 @@ class Leader:
             EndCooldowns(term),
             ArmReboots(term, capacity),
             Recover(term, lambda: self._parts.informer.replicas),
+            ConcludeVolumePivots(term),
             DeleteVolumes(term),
             DeleteBaseImages(term),
             ReencryptSecrets(term, parts.features.secrets),

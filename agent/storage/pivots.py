@@ -32,12 +32,14 @@ from agent.storage.disk_copy import check_merge_space
 from agent.storage.disk_following import SWITCH_BYTES_MAX
 from shared.derived.disk_merges import after_pivot
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import all_files, disk_of_file
+from shared.derived.vm_properties import all_files, disk_of_file, names_volume
 from shared.errors import DiskMissing, HypervisorError, PoolSilent
 from shared.messages.protocol import Desired, Intent
+from shared.messages.queries import Query
 from shared.model import ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.parts.disk_moves import DiskPivot, PivotRequest, PivotResult
+from shared.runtime.codec import pack, unpack
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
@@ -178,11 +180,16 @@ class Pivots:
         if (resuming := self._resuming.pop(vm_id, None)) is not None:
             await resuming.acquire()
         facts = self._fence.facts(vm_id).pivot
-        if desired.intent in (Intent.LEAVE, Intent.RECEIVE):
-            return desired  # the files are another node's
         try:
+            if desired.intent is Intent.LEAVE and facts is not None:
+                await self._delete_old_again(facts)
+            if desired.intent in (Intent.LEAVE, Intent.RECEIVE):
+                return desired  # the files are another node's
             if facts is not None and not facts.is_clean and facts.pivot != pivot:
-                await self._conclude(desired, facts.pivot)
+                if _has_left(desired, facts.pivot):
+                    await self._fence.record_pivot(vm_id, None)
+                else:
+                    await self._conclude(desired, facts.pivot)
             if pivot is None or await self._advance(desired, pivot):
                 return desired
             is_made = await self._conclude(desired, pivot)
@@ -191,6 +198,31 @@ class Pivots:
             self.errors[vm_id] = error
             return desired
         return replace(desired, disks=after_pivot(desired.disks, is_made=is_made))
+
+    async def answer(self, query: Query) -> bytes:
+        """Conclude the pivot of a detached volume by its files. Raises HypervisorError."""
+        pivot = unpack(query.payload, DiskPivot)
+        volumes = await self._disks.content(pivot.pool)
+        _check_has_files(pivot, volumes)
+        is_made = was_made(pivot, volumes, ())
+        new = PoolFile(pool=pivot.pool, name=pivot.new)
+        if not is_made and (kept := await self._hypervisor.delete_unused((new,), Caution.KNOWN)):
+            raise HypervisorError(kept[0])
+        return pack(is_made)
+
+    async def _delete_old_again(self, facts: PivotFacts) -> None:
+        """Make the files tell what the fence does, before that is forgotten.
+
+        A power loss can undo the deletion of the old file, which only shared pools sync.
+        """
+        pivot = facts.pivot
+        if not facts.is_made or pivot.is_overlay:
+            return
+        pools = (await self._hypervisor.facts()).pools
+        if any(pool.name == pivot.pool and not pool.shared for pool in pools):
+            volumes = await self._hypervisor.volumes(pivot.pool)
+            if pivot.new in volumes and pivot.old in volumes:
+                await self._hypervisor.delete_volume(pivot.pool, pivot.old)
 
     async def _advance(self, desired: Desired, pivot: DiskPivot) -> bool:
         """Take the next steps; return True while the copy runs, and False to conclude."""
@@ -320,9 +352,8 @@ class Pivots:
             layers = [disk.layers[-1] for disk in (seen.disks if seen else ()) if disk.layers]
             defined = [layer.file.name for layer in layers if layer.file is not None]
             volumes = await self._disks.content(pivot.pool)
-            is_lost = all(disk_of_file(n) != disk_of_file(pivot.old) for n in volumes.sizes_bytes)
-            if is_lost and desired.intent is not Intent.REMOVE:
-                raise DiskMissing(f"pool {pivot.pool!r} has no file of disk {pivot.disk!r} here")
+            if desired.intent is not Intent.REMOVE:
+                _check_has_files(pivot, volumes)
             is_made = was_made(pivot, volumes, defined)
         known = facts if facts is not None and facts.pivot == pivot else PivotFacts(pivot=pivot)
         await self._fence.record_pivot(desired.vm_id, replace(known, is_made=is_made))
@@ -346,6 +377,17 @@ class Pivots:
         domain = await self._hypervisor.domain(desired.domain_name)
         wanted = (_POWERS.get(desired.intent), desired.generation)
         return domain is not None and (domain.power, domain.generation) == wanted
+
+
+def _has_left(desired: Desired, pivot: DiskPivot) -> bool:
+    """Return whether a pivot is that of a volume which the VM no longer has."""
+    volume = disk_of_file(pivot.new)
+    return names_volume(pivot.new) and all(disk.volume != volume for disk in desired.spec.disks)
+
+
+def _check_has_files(pivot: DiskPivot, volumes: PoolVolumes) -> None:
+    if all(disk_of_file(name) != disk_of_file(pivot.old) for name in volumes.sizes_bytes):
+        raise DiskMissing(f"pool {pivot.pool!r} has no file of disk {pivot.disk!r} here")
 
 
 def was_made(pivot: DiskPivot, volumes: PoolVolumes, defined: Collection[str]) -> bool:

@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from shared.derived.disk_merges import has_mergeable_files
+from shared.derived.disk_merges import has_mergeable_files, possible_files
 from shared.derived.snapshot_memory import own_memory_files
 from shared.derived.vm_properties import (
     all_files,
@@ -82,12 +82,15 @@ def kept_files(deleted: Deleted) -> KeptFiles:
 def _all_files(deleted: Deleted) -> KeptFiles:
     if (vm := deleted.vm) is None:
         assert deleted.volume is not None, "it is a VM or a volume"
-        chain = [PoolFile(pool=deleted.volume.pool, name=name) for name in deleted.volume.files]
+        volume = deleted.volume
+        chain = [PoolFile(pool=volume.pool, name=name) for name in possible_files(volume)]
         # The last change of its VM may have waited for a lost node; records of 0.7 do not say so.
         # An undelete creates no file, so it can be lenient.
-        is_of_last_change = change_of_file(chain[-1].name) == deleted.volume.change
-        may_lack_top = deleted.volume.unconfirmed_top is not None or is_of_last_change
+        is_of_last_change = change_of_file(chain[-1].name) == volume.change
+        may_lack_top = volume.unconfirmed_top is not None or is_of_last_change
         tops = chain[-2:] if may_lack_top else chain[-1:]
+        if volume.pivot is not None:
+            tops = chain[volume.files.index(volume.pivot.old) :]
         return KeptFiles(files=tuple(reversed(chain)), needed=(tuple(reversed(tops)),))
     states = [(vm.spec, vm.disks)]
     if (before := vm.disks_before) is not None:

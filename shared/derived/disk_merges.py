@@ -9,6 +9,8 @@ from msgspec.structs import replace
 
 from shared.derived.vm_properties import disk_of_file
 from shared.parts.attachments import DiskFiles, DiskState
+from shared.parts.disk_moves import DiskPivot
+from shared.records.volumes import Volume
 
 
 def mergeable_pairs(state: DiskState, chain: tuple[str, ...]) -> Iterator[tuple[str, str]]:
@@ -59,9 +61,7 @@ def after_pivot(state: DiskState, *, is_made: bool) -> DiskState:
     pivot, move = state.pivot, state.move
     if pivot is None:
         return state
-    names: tuple[str, ...] = (pivot.old,)
-    if is_made:
-        names = (pivot.old, pivot.new) if pivot.is_overlay else (pivot.new,)
+    names = files_after_pivot((pivot.old,), pivot, is_made=is_made)
 
     def replaced(name: str) -> tuple[str, ...]:
         return names if name == pivot.old else (name,)
@@ -85,6 +85,23 @@ def after_pivot(state: DiskState, *, is_made: bool) -> DiskState:
             replace(file, name=name) for file in state.discarded for name in replaced(file.name)
         ),
     )
+
+
+def files_after_pivot(
+    files: tuple[str, ...], pivot: DiskPivot, *, is_made: bool
+) -> tuple[str, ...]:
+    """Return a backing chain as a pivot has left it."""
+    if not is_made or pivot.old not in files:
+        return files
+    index = files.index(pivot.old)
+    return (*files[: index + pivot.is_overlay], pivot.new, *files[index + 1 :])
+
+
+def possible_files(volume: Volume) -> tuple[str, ...]:
+    """Return a detached volume's files, lowest first, with both of an open pivot."""
+    if volume.pivot is None:
+        return volume.files
+    return files_after_pivot(volume.files, replace(volume.pivot, is_overlay=True), is_made=True)
 
 
 def possible_tops(state: DiskState, top: str) -> tuple[str, ...]:

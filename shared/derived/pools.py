@@ -7,6 +7,7 @@ from collections.abc import Iterable, Iterator
 from msgspec import Struct
 
 from shared.derived.deleted import kept_files, pools_of_deleted
+from shared.derived.disk_merges import possible_files
 from shared.derived.snapshot_memory import memory_files, memory_gib
 from shared.derived.vm_properties import all_files, nodes_of
 from shared.model import Node, Vm
@@ -104,5 +105,6 @@ def recorded_files(record: Vm | Volume | StandbySeries | Deleted, pool: str) -> 
         return tuple(file.name for file in kept_files(record).files if file.pool == pool)
     if isinstance(record, Volume):
         salvage = record.salvage
-        return record.files + (() if salvage is None else salvage.tops + salvage.other_files)
+        salvaged = () if salvage is None else salvage.tops + salvage.other_files
+        return possible_files(record) + salvaged
     return ()

@@ -40,6 +40,7 @@ class QueryKind(OpenEnum):
     MIGRATION_PATH = "migration_path"  # a ``PathQuestion``; the same
     UPDATE = "update"  # a bool to keep for ``Survey.is_updating``; the same
     STRAY_LOGS = "stray_logs"  # domains whose console logs to delete; lists the others; the same
+    PIVOT = "pivot"  # a detached volume's ``DiskPivot``, answered with whether it is made; the same
     UNKNOWN = "unknown"
 
 

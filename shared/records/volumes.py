@@ -7,6 +7,7 @@ from datetime import datetime
 from shared.journals.standby_starts import Salvage
 from shared.model import DEFAULT_TENANT, Record
 from shared.parts.attachments import UnconfirmedTop
+from shared.parts.disk_moves import DiskPivot
 from shared.parts.spec_parts import IoLimits
 
 
@@ -20,6 +21,8 @@ class Volume(Record, frozen=True, kw_only=True):
     lost. ``outdated``: how another tool had changed the disks of its deleted VM, so that its files
     may lack the newest data; the next attach needs a confirmation. ``unconfirmed_top``: its VM was
     deleted before a node confirmed the top file, so the next attach may create that file.
+    ``pivot``: it left its VM before the node said whether the guest continued in a new file. A node
+    has to tell that from the files before the next attach.
 
     Its files must be encrypted with ``key``, if it has one. ``is_encrypted`` is what their headers
     said when a node last created or read them.
@@ -43,5 +46,6 @@ class Volume(Record, frozen=True, kw_only=True):
     limits: IoLimits = IoLimits()
     outdated: str = ""
     unconfirmed_top: UnconfirmedTop | None = None
+    pivot: DiskPivot | None = None
     key: str = ""
     is_encrypted: bool = False

@@ -74,6 +74,7 @@ class RecoverVolume(Struct, frozen=True, kw_only=True, tag="recover_volume"):
             pool=self.pool,
             node=transaction.node(self.node_id).id,
             files=self.files,
+            pivot=None,
             change=max(volume.change, cluster.epoch * NUMBERS_PER_S),
             salvage=volume.salvage and replace(volume.salvage, tops=()),
             key=self.key,

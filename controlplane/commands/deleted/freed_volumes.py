@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from controlplane.commands.deleted.keeping import why_volumes_outdated
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from controlplane.commands.vm.open_pivots import without_pivot
 from shared.derived.unconfirmed_tops import added_tops
 from shared.derived.vm_properties import change_of_file, reverts_disks
 from shared.model import DiskSpec, Node, Vm
@@ -43,7 +44,8 @@ def free_volumes(transaction: Transaction, vm: Vm, retained: Collection[DiskSpec
         if files:
             freed = replace(freed, unconfirmed_top=_unconfirmed(transaction, vm, files[-1]))
         if files and vm.status.node is not None:
-            freed = replace(freed, node=vm.status.node, files=files)
+            pivot = vm.disks.pivot if vm.disks.pivot and vm.disks.pivot.old in files else None
+            freed = replace(freed, node=vm.status.node, files=files, pivot=pivot)
         freed = replace(freed, outdated=why_volumes_outdated(transaction, vm) if files else "")
         transaction.put(replace(freed, change=max(volume.change, vm.disks.change)))
 
@@ -60,8 +62,11 @@ def without_stranded_volumes(transaction: Transaction, vm: Vm, node: Node) -> Vm
     if staying == before.disks:
         return vm
     free_volumes(transaction, vm, retained=(*vm.spec.disks, *staying))
-    # A refusal of the change must not attach them again.
     names = {disk.name for disk in staying}
+    if vm.disks.pivot is not None and vm.disks.pivot.disk not in names:
+        vm = without_pivot(vm, is_made=False)  # The volume has it now.
+        before = vm.disks_before or before
+    # A refusal of the change must not attach them again.
     state = replace(before.state, files=tuple(f for f in before.state.files if f.disk in names))
     return replace(vm, disks_before=replace(before, disks=staying, state=state))
 

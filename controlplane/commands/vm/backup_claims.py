@@ -15,13 +15,12 @@ from shared.derived.vm_properties import (
     is_watched,
     may_have_run,
     may_run_elsewhere,
-    names_volume,
     unknown_node,
     unrecorded_data,
 )
 from shared.errors import StateConflict
 from shared.journals.backups import BackupJournal, RestoreJournal
-from shared.model import AttemptState, Node, Operation, Power, Vm
+from shared.model import AttemptState, Operation, Power, Vm
 
 
 def free_vm(transaction: Transaction, operation: Operation) -> Operation:
@@ -69,18 +68,6 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
                 "until its node confirms the switch"
             )
         return _without_claim(vm)
-    pivot, node = vm.disks.pivot, transaction.find(Node, vm.status.node or "")
-    if (
-        pivot
-        and node
-        and node.is_off
-        and names_volume(pivot.old)
-        and pivot.pool in node.shared_pools
-    ):
-        raise StateConflict(
-            f"the node of {vm.name!r} was lost during a merge of volume {pivot.disk!r}: start the "
-            "VM on another node first, which finds the volume's newest file"
-        )
     claim = vm.status.backup
     holder = None if claim is None else transaction.find(Operation, claim.operation)
     follows = holder is not None and isinstance(holder.saga, RestoreJournal)

@@ -125,6 +125,11 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
             raise StateConflict(
                 f"the node of volume {volume.name!r} was lost, and has not come back online yet"
             )
+        if volume.vm is None and volume.pivot is not None:
+            raise StateConflict(
+                f"volume {volume.name!r} left its last VM during a merge of its files, and no node "
+                "has checked them yet: try again when a node that has them is online"
+            )
         if volume.vm is not None:
             holder = holder_name(transaction, volume.tenant, volume.vm)
             raise StateConflict(

@@ -18,7 +18,7 @@ from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.returning_records import free_name
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk, without_files
-from controlplane.commands.vm.moved_disks import with_found_pivot
+from controlplane.commands.vm.open_pivots import with_found_pivot
 from shared.derived.vm_properties import (
     SETTINGS_KNOWN,
     all_files,
@@ -317,9 +317,8 @@ def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[
     )
     own = _own_files(files)
     recorded = (*vm.disks.files, DiskFiles(disk=name, files=own))
-    transaction.put(
-        replace(volume, vm=vm.id, disk=name, deleting=False, updated_at=transaction.now)
-    )
+    attached = replace(volume, vm=vm.id, disk=name, deleting=False, pivot=None)
+    transaction.put(replace(attached, updated_at=transaction.now))
     spec = replace(vm.spec, disks=(*vm.spec.disks, disk))
     return replace(
         vm, spec=spec, disks=replace(vm.disks.with_key(name, volume.key), files=recorded)

@@ -40,12 +40,12 @@ from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
 from controlplane.commands.vm.firewall_reports import observe_firewall, observe_taps
-from controlplane.commands.vm.moved_disks import with_granted_pivot, with_pivot_result
 from controlplane.commands.vm.next_size import (
     failed_by_size,
     sized_at_end,
     with_size_of_guest,
 )
+from controlplane.commands.vm.open_pivots import with_granted_pivot, with_pivot_result
 from controlplane.commands.vm.outside_changes import (
     finish_detaching,
     with_differences,

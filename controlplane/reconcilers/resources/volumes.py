@@ -1,4 +1,4 @@
-"""Deletes the files of deleted volumes, through the node that has them."""
+"""Looks after the files of detached volumes, through a node that has them."""
 
 from __future__ import annotations
 
@@ -6,9 +6,12 @@ import logging
 
 from controlplane.commands.resources.volumes import NoteVolumeGone
 from controlplane.commands.transaction import Author
+from controlplane.commands.vm.open_pivots import NoteVolumePivot
 from controlplane.reconcilers.term_parts import TermParts
+from shared.derived.disk_merges import possible_files
 from shared.errors import NovacronError
 from shared.messages.queries import FilesToDelete, Query, QueryKind, RetainedFiles
+from shared.model import Node
 from shared.parts.attachments import PoolFile
 from shared.records.volumes import Volume
 from shared.runtime.codec import pack, unpack
@@ -58,9 +61,57 @@ class DeleteVolumes:
         return None
 
 
+class ConcludeVolumePivots:
+    """Finds the top file of each volume that left its VM while a pivot was open."""
+
+    name = "pivots of detached volumes"
+    period_s = 5.0
+
+    def __init__(self, term: TermParts) -> None:
+        self._term = term
+
+    async def reconcile(self) -> None:
+        for volume in [stored.record for stored in self._term.state.volumes.values()]:
+            if volume.pivot is None or volume.vm is not None or volume.deleting:
+                continue
+            if (node_id := self._reader(volume)) is None:
+                continue
+            query = Query(
+                id=f"pivot-{volume.id}",
+                kind=QueryKind.PIVOT,
+                vm_id="",
+                domain_name="",
+                payload=pack(volume.pivot),
+            )
+            try:
+                is_made = unpack(await self._term.sessions.ask(node_id, query), bool)
+            except NovacronError as error:
+                log.warning("cannot check the files of %s yet: %s", volume.id, error)
+                continue
+            await self._term.applier.submit(
+                NoteVolumePivot(volume_id=volume.id, pivot=volume.pivot, is_made=is_made)
+            )
+
+    def _reader(self, volume: Volume) -> str | None:
+        """Return a node whose files tell the result.
+
+        A local pool's do once the node has removed its old domains (``Pivots.settle``).
+        """
+        state, trusts = self._term.state, self._term.sessions.trusts
+        own = state.find(Node, volume.node or "")
+        if own is not None and volume.pool not in own.shared_pools:
+            vms = (state.vms[vm_id].record for vm_id in state.vm_ids_on(own.id))
+            is_left = any(left.node == own.id for vm in vms for left in vm.status.leftovers)
+            return own.id if trusts(own.id) and not is_left else None
+        nodes = (stored.record for stored in state.nodes.values())
+        sharing = (node for node in nodes if volume.pool in node.usable_shared_pools)
+        return next((n.id for n in sharing if n.unreachable_since is None and trusts(n.id)), None)
+
+
 def _question(volume: Volume) -> Query:
     others = () if volume.salvage is None else volume.salvage.other_files
-    files = tuple(PoolFile(pool=volume.pool, name=name) for name in (*volume.files, *others))
+    names = (*possible_files(volume), *others)
+    files = tuple(PoolFile(pool=volume.pool, name=name) for name in names)
     return Query(
         id=f"delete-{volume.id}",
         kind=QueryKind.DELETE_FILES,

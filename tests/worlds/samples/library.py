@@ -12,6 +12,7 @@ from shared.model import Problem
 from shared.parts import spec_parts
 from shared.parts.adoption import Adoption, AdoptionStage
 from shared.parts.attachments import PoolFile, UnconfirmedTop
+from shared.parts.disk_moves import DiskPivot
 from shared.parts.ovn import OutsideNetwork, OvnNetwork
 from shared.parts.placement_policies import PlacementPolicy
 from shared.parts.pools import CephSource, PoolLimits
@@ -446,6 +447,9 @@ LIBRARY: tuple[Struct, ...] = (
         limits=spec_parts.IoLimits(iops=500, mib_per_s=50),
         outdated="disk 'data' is in /dev/vg0/data",
         unconfirmed_top=UnconfirmedTop(file="a.qcow2", epoch=2),
+        pivot=DiskPivot(
+            disk="data", pool="fast", old="a.qcow2", new="a+4.qcow2", change=4, is_overlay=True
+        ),
         key="disk-key-1",
         is_encrypted=True,
     ),

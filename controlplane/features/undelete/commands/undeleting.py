@@ -26,6 +26,7 @@ from controlplane.commands.resources.library import change_named
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import reaches, without_disk
+from controlplane.commands.vm.open_pivots import without_pivot
 from controlplane.commands.vm.vms import check_name_free
 from controlplane.features.undelete.commands.purging import (
     check_not_undeleted,
@@ -44,8 +45,10 @@ from shared.derived.vm_properties import (
     TPM_RUNNING,
     condition,
     data_hold,
+    disk_of_file,
     files_of,
     is_deleted,
+    names_volume,
     ports_of,
     transit_hold,
 )
@@ -336,6 +339,9 @@ def _detach_unusable_floating_ip(
 
 def _with_volumes(transaction: Transaction, vm: Vm, notes: list[str]) -> Vm:
     """Attach the volumes that are as the deletion left them, and leave out the others."""
+    if (pivot := vm.disks.pivot) is not None and names_volume(pivot.new):
+        volume = transaction.find(Volume, disk_of_file(pivot.new))  # It has taken the pivot along.
+        vm = without_pivot(vm, is_made=volume is not None and pivot.new in volume.files)
     earlier = () if vm.disks_before is None else vm.disks_before.disks
     chains = {chain.disk: chain.files for chain in files_of(vm.id, vm.spec, vm.disks)}
     disks = {disk.name: disk for disk in (*earlier, *vm.spec.disks) if disk.volume is not None}
@@ -367,7 +373,7 @@ def _why_left_out(
         return "it was deleted"
     if volume.vm is not None or transaction.unrecorded.with_volume(volume.id):
         return f"{volume.name!r} is attached to another VM"
-    if vm.disks_before is not None:
+    if vm.disks_before is not None or volume.pivot is not None:
         return f"the disks were being changed: attach {volume.name!r} again"
     if (
         volume.files != files
