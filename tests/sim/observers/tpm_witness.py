@@ -19,7 +19,9 @@ from shared.records.tpm import SavedFirmware, TpmState
 from tests.sim.cluster import SimCluster
 from tests.sim.components.encryptor import PlainEncryptor
 from tests.sim.observers.events import (
+    Arrived,
     Committed,
+    Resumed,
     SaidOff,
     SimEvent,
     Started,
@@ -33,6 +35,8 @@ class Guest(Struct):
     """The last guest of a VM, and the secrets that its next one may find."""
 
     node: str = ""
+    # The destination of a migration that has the guest, and has not resumed it.
+    arrived_on: str = ""
     uuid: str = ""
     generation: int = 0
     generation_id: str = ""
@@ -83,10 +87,15 @@ class TpmWitness:
 
     def take(self, event: SimEvent) -> None:
         """Observe what follows from an event that the replay has taken."""
+        if isinstance(event, Arrived | Started | Resumed) and event.vm_id in self.guests:
+            self.guests[event.vm_id].arrived_on = event.node if isinstance(event, Arrived) else ""
         if isinstance(event, Started):
             self._started(event)
         elif isinstance(event, SaidOff):
             for guest in self.guests.values():
+                source = self._cluster.nodes.get(guest.node)
+                if guest.arrived_on == event.node and guest.uuid not in source.state.tpms.files:
+                    guest.node = event.node
                 guest.is_fenced |= guest.node == event.node
         elif isinstance(event, Committed):
             self._committed([record for _, _, record in event.records])

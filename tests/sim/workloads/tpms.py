@@ -123,6 +123,10 @@ class Tpms:
             # Only swtpm notices this, and the record has just one state to fall back to.
             damaged["corrupted"] = content[: HEADER.size] + bytes(4) + content[HEADER.size + 4 :]
         how = self._rng.choice((*damaged, "deleted"))
+        vm = self._replay.vms.get(vm_id)
+        is_starting = vm and vm.status.generation > guest.generation and not self._runs(vm_id)
+        if is_starting and how in ("emptied", "deleted"):
+            return  # Nothing can check the file between the agent and the swtpm that it starts.
         self._cluster.trace.note(f"the TPM state of {vm_id} on {guest.node} is {how}")
         if how == "corrupted":
             self._corrupted.add(vm_id)
