@@ -154,13 +154,13 @@ def test_migration_that_hangs_on_a_silent_node_holds_up_nothing() -> None:
         await fill(bench, 4, 4)
         running = await begin(bench)
         hangs = (await running.first_transfer())[0].source_name
-        bench.cluster.nodes[hangs].crash_agent()
+        bench.cluster.nodes[hangs].lose_power()  # without its agent, libvirt would finish it
         ended = await running.ended()
         assert ended.state is OperationState.SUCCEEDED
         outcomes = {(move.source_name == hangs, move.state) for move in ended.moves}
         assert outcomes == {(True, DROPPED), (False, DONE)}
         assert "is left to finish" in ended.moves[0].outcome
-        bench.cluster.nodes[hangs].start_agent()
+        bench.cluster.nodes[hangs].boot()
         await bench.settled()
 
     run(story, nodes=3)
