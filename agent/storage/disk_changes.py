@@ -46,6 +46,7 @@ from agent.storage.live_merges import LiveMerges
 from shared.derived.disk_merges import has_mergeable_files, held_files
 from shared.derived.problems import problem, problem_of
 from shared.derived.snapshot_memory import is_memory_file, memory_to_write
+from shared.derived.vm_properties import all_files
 from shared.errors import (
     DiskElsewhere,
     HypervisorError,
@@ -272,6 +273,7 @@ class DiskChanges:
         Returns False while there is more to merge. Raises HypervisorError.
         """
         if all(len(chain.files) == 1 for chain in desired.disks.files):
+            self._forget_recorded_merges(desired)
             return True
         attached = await self._disks.attached(desired.domain_name, desired.generation)
         if await self.delete_merged(desired, attached) or desired.disks.move is not None:
@@ -279,6 +281,13 @@ class DiskChanges:
         if not await self.live_merges.advance(desired, attached):
             return False
         return await self.helper_merges.advance(desired, attached)
+
+    def _forget_recorded_merges(self, desired: Desired) -> None:
+        """Drop the merged files that have left the record: a migration would wait for them."""
+        if (outcome := self.outcome(desired.vm_id)).merged:
+            recorded = all_files(desired.vm_id, desired.spec, desired.disks)
+            merged = tuple(file for file in outcome.merged if file in recorded)
+            self._outcomes[desired.vm_id] = replace(outcome, merged=merged)
 
     async def delete_merged(self, desired: Desired, chains: tuple[AttachedDisk, ...]) -> bool:
         """Delete the recorded files that a merge has removed from ``chains``, and report them.

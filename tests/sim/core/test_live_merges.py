@@ -13,6 +13,9 @@ from agent.hypervisor.disk_names import merge_guard
 from agent.simulated.disks import SimulatedDisks
 from agent.storage import directory_merges
 from agent.vm.reporter import VmReporter
+from controlplane.features.backups.schemas import NewBackup, RestoreInto, RestoreOrder
+from controlplane.features.backups.services.backup_requests import back_up_vm
+from controlplane.features.backups.services.restores import restore_backup
 from controlplane.services.schemas.requests import GrowOrder, NewSnapshot, RevertOrder
 from controlplane.services.vm import disks
 from controlplane.services.vm.clones import CloneOrder, clone_vm
@@ -26,11 +29,13 @@ from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import PoolFile
 from shared.parts.node_power import NodeLoss
 from shared.parts.spec_parts import HaSpec
+from shared.records.backups import BackupSeries
 from tests.sim.bench import ADMIN
 from tests.sim.components.ceph import CEPH_POOL, add_ceph_pool
 from tests.sim.components.node import SHARED_POOL
 from tests.sim.disaster import Disaster
 from tests.sim.standby_bench import LOCAL, StandbyBench, run
+from tests.sim.workloads.backups import TARGETS, add_vault
 from tests.sim.workloads.standbys import Moment
 from tests.worlds.sim.node_loss import RESTART_LIMIT_S
 
@@ -164,6 +169,28 @@ def test_vm_restarts_on_another_node_with_its_newest_file(
         await check_merged(bench, data, saved)
 
     run(story)
+
+
+def test_vm_migrates_after_a_restore_that_followed_a_merge() -> None:
+    """Its disk is one file then, so no later merge replaces what the node remembers."""
+
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        await add_vault(bench.cluster)
+        context = bench.cluster.context()
+        await bench.succeeds(back_up_vm(context, ADMIN, NAME, NewBackup(target=TARGETS[0])))
+        for name in ("s1", "s2"):
+            await snapshot(bench, name)
+        await bench.succeeds(disks.delete_snapshot(context, ADMIN, NAME, "s1"))
+        await bench.until(lambda: not has_mergeable_files(bench.vm.disks), look_s=0.001)
+        await bench.succeeds(act_on_vm(context, ADMIN, NAME, VmAction.STOP))
+        (series,) = context.state.all_of(BackupSeries)
+        over = RestoreOrder(into=RestoreInto.SAME_VM, start=True)
+        await bench.succeeds(restore_backup(context, ADMIN, series.record.backups[-1].id, over))
+
+        await bench.succeeds(bench.migrate())
+
+    run(story, backups=True)
 
 
 def test_guest_that_resumed_in_its_copy_is_found_there_without_any_report(
