@@ -159,6 +159,8 @@ class SagaDependencies(Struct, frozen=True):
     current_queue: CurrentQueue = field(default_factory=CurrentQueue)
     # Dates that a wrong clock has put in the future, with the time when this term first saw them.
     future_dates: dict[datetime, datetime] = field(default_factory=dict)
+    # By migration: the loop's time since which it waits for its overlay networks.
+    network_waits_s: dict[str, float] = field(default_factory=dict)
 
     @property
     def limits(self) -> MigrationLimits:

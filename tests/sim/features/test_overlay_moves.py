@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from agent.hypervisor.ovn_faults import OvnFault
 from controlplane.features.ovn.simulated import DEBIAN_13
 from controlplane.sagas.engine import LOG_WAIT_AFTER_S
+from controlplane.sagas.migrate import PREPARE_LIMIT
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.drains import drain_node
 from controlplane.services.schemas.requests import DrainOrder, NewSnapshot
@@ -111,6 +112,21 @@ def test_migration_gives_up_on_a_destination_that_does_not_follow() -> None:
             assert "would arrive without its networks" in await bench.fails(await bench.move())
             await asyncio.sleep(1)
         assert bench.allowed_nodes("a") == (bench.first.name,)
+
+    run(story)
+
+
+def test_time_for_copying_files_does_not_count_as_waiting_for_networks() -> None:
+    async def story(bench: OverlayBench) -> None:
+        await bench.begin(disks=(DiskSpec(name="root", size_gib=1),))
+        context = bench.cluster.context()
+        await bench.succeeds(take_snapshot(context, ADMIN, "a", NewSnapshot(name="s")))
+        fetch_s = PREPARE_LIMIT.total_seconds() + 7
+        bench.cluster.fabric.times = replace(bench.cluster.fabric.times, fetch_s=fetch_s)
+
+        ended = await bench.ended(await bench.move(), 2 * fetch_s)
+
+        assert ended.state is OperationState.SUCCEEDED
 
     run(story)
 
