@@ -7,6 +7,7 @@ write only through the engine, and one step passes its results to another only t
 
 from __future__ import annotations
 
+import asyncio
 import re
 from collections.abc import Awaitable, Callable
 from datetime import datetime, timedelta
@@ -159,8 +160,8 @@ class SagaDependencies(Struct, frozen=True):
     current_queue: CurrentQueue = field(default_factory=CurrentQueue)
     # Dates that a wrong clock has put in the future, with the time when this term first saw them.
     future_dates: dict[datetime, datetime] = field(default_factory=dict)
-    # By migration: the loop's time since which it waits for its overlay networks.
-    network_waits_s: dict[str, float] = field(default_factory=dict)
+    # By operation: the loop's time at which its present wait began (``has_waited``).
+    waits_s: dict[str, float] = field(default_factory=dict)
 
     @property
     def limits(self) -> MigrationLimits:
@@ -232,6 +233,18 @@ class StepContext(Struct, frozen=True):
             if date > now:
                 first_seen.setdefault(date, now)
         return now - max(first_seen.get(date, date) for date in dates) > limit
+
+    def has_waited(self, limit: timedelta) -> bool:
+        """Return whether more than ``limit`` has passed since the first call after ``end_wait``.
+
+        This is the limit for a wait within a step that may have worked for hours.
+        """
+        now_s = asyncio.get_running_loop().time()
+        since_s = self.parts.waits_s.setdefault(self.operation.id, now_s)
+        return now_s - since_s > limit.total_seconds()
+
+    def end_wait(self) -> None:
+        self.parts.waits_s.pop(self.operation.id, None)
 
     def unconnected(self) -> str:
         """Return the names of ready nodes whose agents have not connected to this leader yet.

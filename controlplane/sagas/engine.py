@@ -125,6 +125,7 @@ class SagaEngine:
         finally:
             del self._driven[operation_id]
             self._waits.pop(operation_id, None)
+            self._parts.waits_s.pop(operation_id, None)
 
     async def _try_advance(self, operation_id: str) -> bool:
         """Call ``advance`` and log retryable errors. Return whether to continue without waiting."""

@@ -18,7 +18,6 @@ after the destination is proven to have none.
 
 from __future__ import annotations
 
-import asyncio
 from datetime import timedelta
 
 from controlplane.commands.peers.marks import check_acknowledged
@@ -129,24 +128,18 @@ async def _precheck(context: StepContext) -> Outcome:
 def _await_networks(
     context: StepContext, vm: Vm, claim: MigrationClaim, limit: timedelta
 ) -> Waits | None:
-    """Wait until the destination can connect the VM to its overlay networks. Raises StepFailed.
-
-    The ``limit`` counts from the start of this wait: the step may have copied files for hours.
-    """
+    """Wait until the destination can connect the VM to its overlay networks. Raises StepFailed."""
     if not ovn_nics(vm):
         return None
     ovn, destination = context.parts.ovn, node_of(context, claim.destination or "")
     assert ovn is not None, "a leader has a view of OVN"
     why = ovn.why_not_awaited(vm, destination)
-    waits_s, now_s = context.parts.network_waits_s, asyncio.get_running_loop().time()
-    since_s = waits_s.pop(context.operation.id, now_s)
     if not why:
+        context.end_wait()
         return None
-    is_late = now_s - since_s > limit.total_seconds()
-    if is_late or ovn.condition in (OvnState.NOT_INSTALLED, OvnState.TOO_NEW):
+    if ovn.condition in (OvnState.NOT_INSTALLED, OvnState.TOO_NEW) or context.has_waited(limit):
         detail = f"{vm.name!r} would arrive without its networks: {why}; see novacron doctor"
         raise StepFailed(problem("destination_not_ready", detail, retryable=True))
-    waits_s[context.operation.id] = since_s
     return Waits(why)
 
 

@@ -6,11 +6,15 @@ Whatever dies in the middle, a guest runs on all of the old data or on all of th
 from __future__ import annotations
 
 import asyncio
+import itertools
 from collections.abc import Callable
+from datetime import timedelta
 from typing import Any
 
 import pytest
+from msgspec.structs import replace
 
+from controlplane.features.backups.sagas import verify
 from controlplane.features.backups.schemas import RestoreInto, RestoreOrder, VerifyOrder
 from controlplane.features.backups.services.restores import restore_backup
 from controlplane.features.backups.services.verification import verify_backup
@@ -20,7 +24,7 @@ from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import OperationView
 from controlplane.services.vm.vms import act_on_vm, create_vm
 from shared.derived.states import VmAction, vm_phase
-from shared.errors import StateConflict
+from shared.errors import StateConflict, Unavailable
 from shared.model import BootSpec, DiskSpec, NicSpec, NodeState, OperationState, Vm, VmPhase, VmSpec
 from shared.records.backups import BackupSeries
 from tests.sim.bench import ADMIN, Bench, run
@@ -170,6 +174,27 @@ def test_a_backup_is_started_and_leaves_no_vm() -> None:
         assert series.backups[0].verification is not None
         assert series.backups[0].verification.booted
         assert list(bench.judge.replay.vms) == [vm_id]
+
+    run(story)
+
+
+def test_long_verification_survives_a_poll_without_an_answer(monkeypatch) -> None:
+    async def story(bench: Bench) -> None:
+        _, backup = await backed_up(bench)
+        ask, polls = verify.ask_vault, itertools.count()
+
+        async def read_slowly(*arguments):
+            state, poll = await ask(*arguments), next(polls)
+            if poll == 1:
+                raise Unavailable("the vault does not respond")
+            await asyncio.sleep(0 if poll else 5)
+            return state if poll else replace(state, stage=verify.Stage.WORKING)
+
+        monkeypatch.setattr(verify, "ask_vault", read_slowly)
+        monkeypatch.setattr(verify, "UNREACHABLE_LIMIT", timedelta(seconds=3))
+        asked = await verify_backup(bench.cluster.context(), ADMIN, backup, VerifyOrder())
+
+        assert (await bench.ended(asked, LIMIT_S)).state is OperationState.SUCCEEDED
 
     run(story)
 

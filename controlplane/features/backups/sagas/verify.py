@@ -98,11 +98,12 @@ async def _read(context: StepContext) -> Outcome:
     try:
         state = await ask_vault(context, vault_of(context, journal.target), request, VaultJobState)
     except Unavailable as unavailable:
-        if context.is_over_limit(UNREACHABLE_LIMIT):
+        if context.has_waited(UNREACHABLE_LIMIT):
             raise StepFailed(
                 problem(unavailable.code, str(unavailable), retryable=True)
             ) from unavailable
         return await poll_again(str(unavailable))
+    context.end_wait()
     fault = state.problem
     is_damaged = fault is not None and fault.code == BackupDamaged.code
     if state.stage is Stage.FAILED and not is_damaged:
