@@ -1,4 +1,4 @@
-"""Brings a VM's record in line with what its node says of a disk's move or pivot."""
+"""Brings a VM's record in line with what its node says of a disk's move."""
 
 from __future__ import annotations
 
