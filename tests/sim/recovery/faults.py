@@ -81,9 +81,11 @@ class SiteFaults(Faults):
             site._users.links[url].cut()
             for link in links:
                 cluster.network.cut(*link)
-            yield
-            cluster.trace.note(f"wake {host}")
-            cluster.set_rate(host, 1.0)
+            try:
+                yield
+            finally:  # After a violation too, or the replica would never stop.
+                cluster.trace.note(f"wake {host}")
+                cluster.set_rate(host, 1.0)
             cluster.host_clock(host).date_off_s += (true_time_s() - since_s) * (1 - STANDING)
             await asyncio.sleep(5)
             site._users.links[url].restore()
