@@ -35,6 +35,8 @@ from shared.text.units import GIB
 # The leader waits ten seconds for the answer.
 _TRIAL_LIMIT_S = 8.0 * TIMEOUT_FACTOR
 _SECTOR_BYTES = 512
+# ``ceph_worker.py`` creates an image under this longer name, and deletes that with the image.
+_DRAFT = ".new"
 # Every node asks the monitors for the map of OSDs, which has 2 kB for each.
 _SERVERS_VALID_S = 300.0
 
@@ -124,7 +126,8 @@ class CephPool(RbdStore):
         reasons = {
             file.name: f"domain {domains[file]!r} uses it" for file in files if file in domains
         }
-        staying = sorted(content.below.keys() - names | reasons.keys())
+        leaving = {*names, *(name + _DRAFT for name in names)}
+        staying = sorted(content.below.keys() - leaving | reasons.keys())
         for overlay in staying:  # grows meanwhile
             if (below := content.below.get(overlay, "")) in names and below not in reasons:
                 reasons[below] = f"volume {overlay!r} is an overlay of it"

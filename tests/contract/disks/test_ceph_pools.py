@@ -129,6 +129,15 @@ async def test_overlay_with_another_name_protects_its_backing_volume(node):
     assert len((await driver.disks.content("default", ["volume-1.qcow2"])).sizes_bytes) == 3
 
 
+async def test_half_created_overlay_is_deleted_with_its_backing_volume(node):
+    driver = node.driver
+    await driver.ensure_volume("default", ROOT, 1)
+    await driver.disks.create_overlay(replace(DISK, files=(ROOT, f"{ROOT_1}.new")))
+    assert await driver.delete_unused([in_ceph(ROOT)], Caution.KNOWN)
+    assert not await driver.delete_unused([in_ceph(ROOT), in_ceph(ROOT_1)], Caution.KNOWN)
+    assert not (await driver.disks.content("default")).sizes_bytes
+
+
 async def test_interrupted_rename_does_not_block_a_name(node, ceph):
     await node.driver.ensure_volume("default", f"{ROOT}.new", 1)
     ceph.admin("rados", "-p", "vms", "cp", f"rbd_id.{ROOT}.new", f"rbd_id.{ROOT}")
