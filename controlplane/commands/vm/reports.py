@@ -16,6 +16,7 @@ from controlplane.commands.expiry import with_finished_job
 from controlplane.commands.live.changes import with_live_report
 from controlplane.commands.member_health import with_reported_health
 from controlplane.commands.memory.resuming import observe_resume
+from controlplane.commands.open_pivots import with_granted_pivot, with_pivot_result
 from controlplane.commands.operations import (
     accept_earlier_start,
     ignored_shutdown,
@@ -45,7 +46,6 @@ from controlplane.commands.vm.next_size import (
     sized_at_end,
     with_size_of_guest,
 )
-from controlplane.commands.vm.open_pivots import with_granted_pivot, with_pivot_result
 from controlplane.commands.vm.outside_changes import (
     finish_detaching,
     with_differences,

@@ -18,6 +18,7 @@ from controlplane.commands.network.vm_allocation import (
     plain_port,
     too_many_ovn_nics,
 )
+from controlplane.commands.open_pivots import without_pivot
 from controlplane.commands.operations import UNDELETE, delete_unused_seeds, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import UNRECORDED_VM, holder_name
@@ -26,7 +27,6 @@ from controlplane.commands.resources.library import change_named
 from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.vm.disks import reaches, without_disk
-from controlplane.commands.vm.open_pivots import without_pivot
 from controlplane.commands.vm.vms import check_name_free
 from controlplane.features.undelete.commands.purging import (
     check_not_undeleted,

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands import open_pivots
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
-from controlplane.commands.vm import open_pivots
 from shared.derived.problems import problem
 from shared.model import ObservedPower
 from shared.parts.disk_moves import PivotRequest, PivotResult
