@@ -8,6 +8,7 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from shared.derived.vm_properties import disk_of_file
+from shared.model import Vm
 from shared.parts.attachments import DiskFiles, DiskState
 from shared.parts.disk_moves import DiskPivot
 from shared.records.volumes import Volume
@@ -85,6 +86,14 @@ def after_pivot(state: DiskState, *, is_made: bool) -> DiskState:
             replace(file, name=name) for file in state.discarded for name in replaced(file.name)
         ),
     )
+
+
+def without_pivot(vm: Vm, *, is_made: bool) -> Vm:
+    """Return a VM with the files that its open pivot has left."""
+    if (before := vm.disks_before) is not None:
+        refused = before.refused and after_pivot(before.refused, is_made=is_made)
+        before = replace(before, state=after_pivot(before.state, is_made=is_made), refused=refused)
+    return replace(vm, disks=after_pivot(vm.disks, is_made=is_made), disks_before=before)
 
 
 def files_after_pivot(

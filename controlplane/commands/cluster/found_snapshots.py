@@ -11,8 +11,8 @@ from itertools import pairwise
 from msgspec.structs import replace
 
 from controlplane.commands.cluster.record_copy import RecordCopy
-from controlplane.commands.open_pivots import with_found_pivot
 from controlplane.commands.vm.disks import without_files
+from controlplane.commands.vm.moved_disks import with_found_pivot
 from shared.derived.disk_merges import after_pivot
 from shared.derived.vm_properties import all_files, change_of_file, files_of
 from shared.model import Vm

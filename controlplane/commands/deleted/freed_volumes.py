@@ -7,9 +7,9 @@ from collections.abc import Collection, Iterator
 from msgspec.structs import replace
 
 from controlplane.commands.deleted.keeping import why_volumes_outdated
-from controlplane.commands.open_pivots import without_pivot
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from shared.derived.disk_merges import without_pivot
 from shared.derived.unconfirmed_tops import added_tops
 from shared.derived.vm_properties import change_of_file, reverts_disks
 from shared.model import DiskSpec, Node, Vm

@@ -13,9 +13,11 @@ from controlplane.commands.resources.disk_keys import key_for_new_disk
 from controlplane.commands.resources.library import make_named
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
+from shared.derived.disk_merges import files_after_pivot
 from shared.derived.problems import named
 from shared.errors import NotFound, StateConflict
 from shared.model import Node, Vm
+from shared.parts.disk_moves import DiskPivot
 from shared.records.volumes import Volume
 
 
@@ -123,6 +125,20 @@ class NoteVolumeGone(Struct, frozen=True, kw_only=True):
                 "volume.files_kept", volume.id, self.by, tenant=volume.tenant, files=retained
             )
         forget_volume(transaction, volume, self.by)
+
+
+class NoteVolumePivot(Struct, frozen=True, kw_only=True):
+    """Records what a node has found of the pivot that a detached volume took along."""
+
+    volume_id: str
+    pivot: DiskPivot
+    is_made: bool
+
+    def decide(self, transaction: Transaction) -> None:
+        volume = transaction.find(Volume, self.volume_id)
+        if volume is not None and volume.vm is None and volume.pivot == self.pivot:
+            files = files_after_pivot(volume.files, self.pivot, is_made=self.is_made)
+            transaction.put(replace(volume, files=files, pivot=None))
 
 
 def volumes_on(transaction: Transaction, node: Node) -> list[Volume]:

@@ -14,11 +14,11 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition
 from controlplane.commands.deleted.freed_volumes import free_volumes
-from controlplane.commands.open_pivots import with_found_pivot
 from controlplane.commands.operations import put_vm
 from controlplane.commands.resources.returning_records import free_name
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk, without_files
+from controlplane.commands.vm.moved_disks import with_found_pivot
 from shared.derived.vm_properties import (
     SETTINGS_KNOWN,
     all_files,

@@ -1,15 +1,21 @@
-"""Brings a VM's record in line with what its node says of a disk's move."""
+"""Brings a VM's record in line with what its node says of a disk's move or pivot."""
 
 from __future__ import annotations
+
+from collections.abc import Container
 
 from msgspec.structs import replace
 
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
+from shared.derived.disk_merges import without_pivot
 from shared.derived.snapshot_memory import with_memories
-from shared.derived.vm_properties import files_of
+from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import attempt_generation, disks_change, files_of, next_file
+from shared.messages.protocol import VmReport
 from shared.model import Node, Power, Vm, VmSpec
 from shared.parts.attachments import DiskFiles, PoolFile, SnapshotMemory
-from shared.parts.disk_moves import DiskMove
+from shared.parts.disk_moves import DiskMove, DiskPivot
 from shared.records.volumes import Volume
 
 
@@ -105,3 +111,44 @@ def with_missed_moves(transaction: Transaction, vm: Vm, missed: tuple[DiskMove, 
         if vm.disks.move is None and any(disk.name == move.disk for disk in vm.spec.disks):
             vm = with_made_move(transaction, with_copies(vm, move), move)
     return vm
+
+
+def with_granted_pivot(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
+    """Return a VM with the pivot that its node asks for, unless anything else uses its disks."""
+    request, state = report.pivot_request, vm.disks
+    if request is None or request.change != state.change or state.pivot is not None:
+        return vm
+    runs = report.power in RUNNING_POWERS and report.generation == attempt_generation(vm)
+    is_held = vm.status.backup or vm.status.migration or state.move or state.lazy or vm.deleting
+    disk = next((disk for disk in vm.spec.disks if disk.name == request.disk), None)
+    chain = next((chain for chain in state.files if chain.disk == request.disk), None)
+    if not runs or is_held or disks_change(vm) or disk is None or chain is None:
+        return vm
+    if not has_level(transaction, REVIEW_LEVEL):
+        return vm
+    pivot = DiskPivot(
+        disk=disk.name,
+        pool=disk.pool,
+        old=chain.files[-1],
+        new=next_file(vm.id, disk, state.change + 1),
+        change=state.change + 1,
+        is_overlay=request.is_overlay,
+    )
+    return replace(vm, disks=replace(state, change=pivot.change, pivot=pivot))
+
+
+def with_pivot_result(vm: Vm, report: VmReport) -> Vm:
+    """Return a VM without its pivot, once its node has made it or given it up."""
+    pivot, result = vm.disks.pivot, report.pivot_result
+    if pivot is None or result is None or result.change != pivot.change:
+        return vm
+    return without_pivot(vm, is_made=result.is_made)
+
+
+def with_found_pivot(vm: Vm, used: Container[str]) -> Vm:
+    """Return a restored VM with its pivot made, if a later chain or record has ``used`` its file.
+
+    A snapshot that was requested during the pivot still names the old file.
+    """
+    pivot = vm.disks.pivot
+    return without_pivot(vm, is_made=True) if pivot is not None and pivot.new in used else vm

@@ -16,7 +16,6 @@ from controlplane.commands.expiry import with_finished_job
 from controlplane.commands.live.changes import with_live_report
 from controlplane.commands.member_health import with_reported_health
 from controlplane.commands.memory.resuming import observe_resume
-from controlplane.commands.open_pivots import with_granted_pivot, with_pivot_result
 from controlplane.commands.operations import (
     accept_earlier_start,
     ignored_shutdown,
@@ -41,6 +40,7 @@ from controlplane.commands.vm.crash_backoff import after_crash
 from controlplane.commands.vm.disks import files_merged, with_disk_report
 from controlplane.commands.vm.displaced import observe_displacement
 from controlplane.commands.vm.firewall_reports import observe_firewall, observe_taps
+from controlplane.commands.vm.moved_disks import with_granted_pivot, with_pivot_result
 from controlplane.commands.vm.next_size import (
     failed_by_size,
     sized_at_end,

@@ -4,8 +4,7 @@ from __future__ import annotations
 
 import logging
 
-from controlplane.commands.open_pivots import NoteVolumePivot
-from controlplane.commands.resources.volumes import NoteVolumeGone
+from controlplane.commands.resources.volumes import NoteVolumeGone, NoteVolumePivot
 from controlplane.commands.transaction import Author
 from controlplane.reconcilers.term_parts import TermParts
 from shared.derived.disk_merges import possible_files

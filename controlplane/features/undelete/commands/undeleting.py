@@ -18,7 +18,6 @@ from controlplane.commands.network.vm_allocation import (
     plain_port,
     too_many_ovn_nics,
 )
-from controlplane.commands.open_pivots import without_pivot
 from controlplane.commands.operations import UNDELETE, delete_unused_seeds, put_vm, record_done
 from controlplane.commands.peers.marks import with_found_mark
 from controlplane.commands.reservations import UNRECORDED_VM, holder_name
@@ -35,6 +34,7 @@ from controlplane.features.undelete.commands.purging import (
 )
 from controlplane.features.undelete.rules import why_orphaned
 from shared.derived.deleted import pools_of_deleted
+from shared.derived.disk_merges import without_pivot
 from shared.derived.vm_properties import (
     AS_RECORDED,
     CONNECTED,

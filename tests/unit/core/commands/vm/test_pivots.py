@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands import open_pivots
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
+from controlplane.commands.vm import moved_disks
 from shared.derived.problems import problem
 from shared.model import ObservedPower
 from shared.parts.disk_moves import PivotRequest, PivotResult
@@ -90,7 +90,7 @@ def test_no_pivot_is_granted(
     if why == "changing":
         snapshot(world, vm_id, "two")
     if why == "upgrade":
-        monkeypatch.setattr(open_pivots, "has_level", lambda _, level: level <= TOPOLOGY_LEVEL)
+        monkeypatch.setattr(moved_disks, "has_level", lambda _, level: level <= TOPOLOGY_LEVEL)
     power = ObservedPower.CRASHED if why == "crashed" else RUNNING
     world.report(vm_id, power, pivot_request=request)
     assert world.vm(vm_id).disks.pivot is None
