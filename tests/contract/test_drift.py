@@ -382,7 +382,7 @@ async def test_an_undefined_domain_does_not_hide_a_file_outside_all_pools(
     node.process.virsh("undefine", VM)
     advice = await held_start(node)
     assert last in advice
-    command = re.search(r"qemu-img commit [^.]+\.qcow2 \S+(?=\. Then)", advice)
+    command = re.search(r"qemu-img commit [^.]+\.qcow2 \S+(?=\. After that)", advice)
     assert command is not None
     node.run_as_told(f"{command[0]} && rm {last}")
     await node.until(runs)
