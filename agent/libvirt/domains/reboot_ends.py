@@ -159,7 +159,12 @@ def shutdown(domain: libvirt.virDomain) -> None:
 
 
 def reset(domain: libvirt.virDomain) -> None:
-    domain.reset(0)
+    try:
+        domain.reset(0)
+    except libvirt.libvirtError as error:
+        if "Unable to read from monitor" not in str(error) or not _note(domain):
+            raise
+        return  # An armed QEMU may exit before it answers.
     try:
         end_reboot(domain)
     except libvirt.libvirtError:
