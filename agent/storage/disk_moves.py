@@ -295,8 +295,8 @@ class DiskMoves:
             raise DiskElsewhere(f"another tool has changed the files of disk {move.disk!r}")
         copy = await self._disks.copy_of(name, generation, here.target)
         if copy is not None and copy.file == move.files[-1].copy:
-            if not copying.is_outrun:
-                # It may be from an earlier agent, which began it after the lower files were there.
+            # libvirt may execute a dead agent's call after the next one has deleted lower files.
+            if not copying.is_outrun and (copying.has_lower_files or len(move.files) == 1):
                 return await copying.watch(generation, here.target)
             await self._disks.end_copy(name, generation, here.target)
         elif copying.has_started(generation) and not copying.is_outrun:

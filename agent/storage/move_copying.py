@@ -1,6 +1,7 @@
 """Runs the copying of one disk's move in the background, and knows how far it is.
 
-Held in memory only: an agent that has restarted copies again, unless QEMU is at it already.
+Held in memory only: an agent that has restarted copies again, unless QEMU is at it already and the
+disk is one file.
 """
 
 from __future__ import annotations

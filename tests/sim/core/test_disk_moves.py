@@ -228,6 +228,26 @@ def test_vm_waits_for_a_node_that_is_lost_during_the_switch(
     run(story)
 
 
+def test_copy_that_an_earlier_agent_began_does_not_vouch_for_lower_files() -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        await it.change(TakeSnapshot(vm_id=it.vm_id, name="one", quiesced=False, by=BY))
+        asked, files = await it.ask(SHARED_POOL, SLOW), it.node.state.storage.pool(SHARED_POOL)
+        await bench.until(lambda: it.vm.disks.move is not None)
+        lower, top = (file.copy for file in it.vm.disks.move.files)
+        await bench.until(lambda: top in files, 600)
+        await asyncio.sleep(5)
+        it.node.crash_agent()
+        del files[lower]  # as by an agent in between, before libvirt has begun the copy
+        it.node.start_agent()
+
+        await it.succeeds(asked)
+
+        await it.is_in(SHARED_POOL)
+
+    run(story)
+
+
 def is_paused(it: Scene) -> bool:
     return it.vm_id in it.node.found().paused
 
