@@ -113,7 +113,11 @@ class Workload:
         """As a user would in the end: VMs that wait for room are given up."""
         for vm in self._own_vms():
             waits = any(c.type == "Placed" and not c.status for c in vm.status.conditions)
-            if waits and not vm.deleting and not self._waits_for_its_node(vm):
+            if not waits or vm.deleting or self._waits_for_its_node(vm):
+                continue
+            if (claim := vm.status.backup) is not None and claim.restores:
+                await self.client.cancel(claim.operation)  # It refuses the deletion.
+            else:
                 await self.client.delete(vm.id)
 
     def _own_vms(self) -> list[Vm]:
