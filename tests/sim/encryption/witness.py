@@ -58,7 +58,8 @@ class KeyWitness:
         self._markers: dict[int, str] = {}
         self._known: set[str] = set()
         # What each record gives its nodes a use for, and the revisions at which uses have ended.
-        self._uses: dict[str, set[Use]] = {}
+        # Records of several kinds have a VM's id.
+        self._uses: dict[tuple[type[Record], str], set[Use]] = {}
         self._ended_at: dict[Use, int] = {}
         cluster.network.tap = self._see_message
 
@@ -92,8 +93,8 @@ class KeyWitness:
             for table in (self.keys, self._uses, self._ended_at):
                 table.clear()
         elif isinstance(event, Committed):
-            for _, record_id, record in event.records:
-                self._note(record_id, record, event.revision)
+            for kind, record_id, record in event.records:
+                self._note(kind, record_id, record, event.revision)
             faults = (*self._secrets_in(event), *self._new_disks(event), *self._lost_files(event))
             for fault in faults:
                 self._cluster.observe(fault)
@@ -105,7 +106,7 @@ class KeyWitness:
                 if not self._has_use(node.name, key, self._replay.revision):
                     yield f"{node.name} holds {key}, and has no disk with it"
 
-    def _note(self, record_id: str, record: Record | None, revision: int) -> None:
+    def _note(self, kind: type[Record], record_id: str, record: Record | None, revision: int):
         if isinstance(record, TenantKey):
             self.keys[record_id] = record
             if record.server is not None:
@@ -113,9 +114,9 @@ class KeyWitness:
                 self._passphrases[record_id] = base64.b64decode(plaintext)
             elif record.secret:
                 self._passphrases[record_id] = record.secret.rpartition(b"\0")[2]
-        self._ended_at |= dict.fromkeys(self._uses.pop(record_id, ()), revision)
+        self._ended_at |= dict.fromkeys(self._uses.pop((kind, record_id), ()), revision)
         if uses := {use for use in _uses(record) if all(use)}:
-            self._uses[record_id] = uses
+            self._uses[kind, record_id] = uses
 
     def _places(self) -> Iterator[tuple[str, int, str]]:
         """Yield the marker and the key of each file, and of each backup's scratch file."""

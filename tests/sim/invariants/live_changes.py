@@ -17,7 +17,7 @@ def guest_has_no_more_than_its_record(before: Replay, event: SimEvent) -> Iterat
     if isinstance(event, HardwareSeen):
         pairs = ((event, before.vms.get(event.vm_id)),)
     elif isinstance(event, Committed):
-        written = {record_id: record for _, record_id, record in event.records}
+        written = {vm_id: vm for kind, vm_id, vm in event.records if kind is Vm}
         pairs = ((seen, written.get(seen.vm_id)) for seen in before.hardware.guests.values())
     for seen, vm in pairs:
         if not isinstance(vm, Vm) or not _is_of(before, seen, vm):
@@ -48,7 +48,7 @@ def nic_has_one_guest(before: Replay, event: SimEvent) -> Iterator[str]:
 def virtual_ip_has_one_tenant(before: Replay, event: SimEvent) -> Iterator[str]:
     """I47: Records give a virtual IP to one tenant, and no guest can use another's address."""
     if isinstance(event, Committed):
-        written = {record_id: record for _, record_id, record in event.records}
+        written = {vm_id: vm for kind, vm_id, vm in event.records if kind is Vm}
         for vm in (vm for vm in written.values() if isinstance(vm, Vm) and _virtual_ips(vm)):
             vms = (other for other in (before.vms | written).values() if isinstance(other, Vm))
             for other in (other for other in vms if other.tenant != vm.tenant):
