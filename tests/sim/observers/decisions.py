@@ -195,7 +195,9 @@ class DecisionReplay:
 
     def lose(self, vms: dict[str, Vm]) -> None:
         self.lost |= vms
-        self.erased_before_loss = set(self.erased)
+        # A node also deletes what it was told to before the loss.
+        discarded = {file.name for vm in vms.values() for file in vm.disks.discarded}
+        self.erased_before_loss = self.erased | discarded
         for vm in vms.values():
             nodes = {left.node for left in vm.status.leftovers} - {vm.status.node}
             if vm.status.migration is not None:  # The guest may have left before the switchover.
