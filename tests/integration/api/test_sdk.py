@@ -5,9 +5,9 @@ from __future__ import annotations
 import asyncio
 import http.client
 import inspect
-import multiprocessing
+import subprocess
+import sys
 import threading
-from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from itertools import islice
 from pathlib import Path
@@ -94,19 +94,37 @@ def test_every_read_without_arguments_is_decoded(module_replica: ReplicaProcess)
     assert refused == expected | {"federation.get_membership": "state_conflict"}
 
 
-def test_threads_and_forked_processes_share_a_client(module_replica: ReplicaProcess) -> None:
-    def create_and_read(number: int) -> int:
-        client.flavors.create(name=f"size-{number}", vcpus=number, memory_mib=64)
-        return client.flavors.get(f"size-{number}").vcpus
+SHARED_CLIENT = """
+import multiprocessing, sys
+from concurrent.futures import ThreadPoolExecutor
+from sdk import Client
 
-    with client_of(module_replica) as client:
-        with ThreadPoolExecutor(8) as pool:
-            assert list(pool.map(create_and_read, range(1, 41))) == list(range(1, 41))
-        child = multiprocessing.get_context("fork").Process(target=create_and_read, args=(41,))
-        child.start()
-        child.join()
-        # Without a retry, which would hide a TLS session that the child has used up.
-        assert client.transport.request("GET", "/flavors/size-41", attempts=1).status == 200
+def create_and_read(number):
+    client.flavors.create(name=f"size-{number}", vcpus=number, memory_mib=64)
+    return client.flavors.get(f"size-{number}").vcpus
+
+with Client([sys.argv[1]], input(), ca=sys.argv[2]) as client:
+    with ThreadPoolExecutor(8) as pool:
+        assert list(pool.map(create_and_read, range(1, 41))) == list(range(1, 41))
+    child = multiprocessing.get_context("fork").Process(target=create_and_read, args=(41,))
+    child.start()
+    child.join()
+    # Without a retry, which would hide a TLS session that the child has used up.
+    print(client.transport.request("GET", "/flavors/size-41", attempts=1).status)
+"""
+
+
+def test_threads_and_forked_processes_share_a_client(module_replica: ReplicaProcess) -> None:
+    """In a program of its own: this process has gRPC's threads, which can crash a forked child."""
+    cell = module_replica.cell
+    ran = subprocess.run(
+        [sys.executable, "-c", SHARED_CLIENT, module_replica.api_url, cell.files.ca_file],
+        input=cell.token,
+        capture_output=True,
+        text=True,
+        check=False,
+    )
+    assert (ran.stdout, ran.stderr) == ("200\n", "")
 
 
 def test_a_connection_that_the_replica_has_closed_is_not_used(
