@@ -85,7 +85,7 @@ async def test_firmware_boots_the_first_disk(
     await run_guest(world.one.driver, replace(wanted, spec=spec))
 
     async def has_booted() -> bool:
-        return sign in await console(world.one.driver)
+        return re.search(sign, await console(world.one.driver)) is not None
 
     await until(has_booted, "its disk boots")
 

@@ -11,7 +11,7 @@ from tests.lab.guests.guest_image import KERNEL_NAME, ensure_guest_artefacts
 
 
 def bootable_disk(raw: Path, firmware: Firmware, word: str = "booted") -> str:
-    """Write a disk that boots; return what the serial port then says."""
+    """Write a disk that boots; return a pattern of what the serial port then says."""
     if firmware is Firmware.BIOS:
         # mov dx, 0x3f8; mov al, WORD[n]; out dx, al; …; hlt; jmp back
         code = b"\xba\xf8\x03" + b"".join(b"\xb0" + bytes([c]) + b"\xee" for c in word.encode())
@@ -26,4 +26,4 @@ def bootable_disk(raw: Path, firmware: Firmware, word: str = "booted") -> str:
         ("mcopy", kernel, "::EFI/BOOT/BOOTX64.EFI"),
     ):
         subprocess.run([tool, "-i", raw, *words], check=True)
-    return 'starting Boot0002 "UEFI QEMU '
+    return r'starting Boot\d+ "UEFI QEMU '  # OVMF's versions number the entries differently.
