@@ -141,7 +141,8 @@ def nothing_is_left_over(replay: Replay, found: Found) -> Iterator[str]:
     wanted |= _salvaged_files(replay, found) | _files_of_copies(replay, found)
     wanted |= _kept_files(replay, found)
     for volume in found.volumes:
-        if volume not in wanted and not _is_of_a_volume(replay, volume):
+        is_orphan = (found.node, disk_of_file(volume)) in replay.abandoned_attaches
+        if volume not in wanted and not _is_of_a_volume(replay, volume) and not is_orphan:
             yield f"{found.node} has a stray volume {volume}"
     needed = _salvaged_files(replay, None) | _kept_files(replay, None)
     needed |= {f.name for vm in replay.vms.values() for f in own_files(vm.id, vm.spec, vm.disks)}

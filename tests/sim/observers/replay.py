@@ -68,6 +68,8 @@ class Replay:
         self.vms: dict[str, Vm] = {}
         self.series: dict[str, StandbySeries] = {}
         self.volumes: dict[str, Volume] = {}
+        # Node and volume of each first attach that was given up while the node was off.
+        self.abandoned_attaches: set[tuple[str, str]] = set()
         self.decisions = DecisionReplay()
         self.kept = DeletedReplay()
         self.teams = TeamReplay()
@@ -327,7 +329,7 @@ class Replay:
         elif isinstance(record, StandbySeries):
             self.series[record_id] = record
         elif isinstance(record, Volume):
-            self.volumes[record_id] = record
+            self._note_volume(record)
         elif isinstance(record, IdempotencyRecord):
             self.keys[record_id] = record.result
         elif isinstance(record, Deleted):
@@ -342,6 +344,13 @@ class Replay:
                 self.deleted[record_id] = None
             for table in (self.vms, self.nodes, self.operations, self.series, self.volumes):
                 table.pop(record_id, None)
+
+    def _note_volume(self, volume: Volume) -> None:
+        vm = self.vms.get(self.volumes.get(volume.id, volume).vm or "")
+        node = vm and self.nodes.get(vm.status.node or "")
+        if node and node.is_off and volume.vm is None and not volume.files:
+            self.abandoned_attaches.add((node.name, volume.id))
+        self.volumes[volume.id] = volume
 
     def vms_at(self, revision: int, tenant: str) -> dict[str, int]:
         """Return a tenant's VMs as of a revision, and when each was written last by then."""
