@@ -97,9 +97,13 @@ class TelemetryServer:
         hello = await channel.receive()
         if not isinstance(hello, TelemetryHello):
             raise Forbidden("a telemetry stream must begin with a hello message")
-        node_id = self._state.node_id_by_name(identity.name)
-        if hello.node_name != identity.name or hello.node_id != node_id:
+        if hello.node_name != identity.name:
             raise Forbidden(f"the agent's certificate is valid only for node {identity.name!r}")
+        if hello.node_id != self._state.node_id_by_name(identity.name):
+            raise Forbidden(
+                f"this replica has no record of node {identity.name!r} with the id {hello.node_id}"
+                ": it may still be loading its state"
+            )
         return hello
 
     def _may_report(self, node_id: str, sample: Sample) -> bool:
