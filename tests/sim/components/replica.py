@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import logging
 import random
 import sqlite3
 import tempfile
@@ -238,6 +239,7 @@ class SimReplica:
         """Die of an error. Only a process that has not reached the store yet may do so."""
         foreseen = all(isinstance(each, NovacronError) for each in leaves(error))
         if not foreseen or control_plane.state.revision > 0:
+            logging.getLogger(__name__).error("the process dies", exc_info=error)
             self._cluster.observe(Died(process.incarnation, repr(error)))
         if self.process is process:
             self.crash()

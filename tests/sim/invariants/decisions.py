@@ -40,6 +40,9 @@ def data_is_deleted_by_decision(before: Replay, event: SimEvent) -> Iterator[str
                 # A restore may bring back a deletion that was undone since. Its disks stay.
                 if vm.deleting and vm_id in kept:
                     continue
+                # A restored record that an undelete has overtaken goes, and its VM is recovered.
+                if record is None and vm.status.unproven and vm_id in before.kept.undeleted:
+                    continue
                 yield from _record_deletes(before, vm, record, event.time_s)
     elif isinstance(event, Erased) and not _is_released(before, event.vm_id, asked=False):
         yield from _node_deletes(before, event)

@@ -64,6 +64,7 @@ class DeletedReplay:
                 if not restoring and is_new and record.epoch:
                     self.since_s[key] = commit.time_s
                     self.purged.discard(key)
+                self.since_s.setdefault(key, commit.time_s)  # It had not ended before the restore.
                 if record.purge is not None:
                     self.purged.add(key)
 
