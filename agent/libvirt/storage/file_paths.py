@@ -13,6 +13,7 @@ import json
 import os
 import stat
 import threading
+import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from pathlib import Path
@@ -64,10 +65,11 @@ class ResolvedFile(Struct, frozen=True):
 
 
 class FilePlaces:
-    """Reads files. Skips directories that never answered, until they do."""
+    """Reads files. Skips directories that did not answer in time, until they do."""
 
     def __init__(self) -> None:
-        self._held: dict[str, None] = {}
+        # The directory of each scan that may still run, and when it is overdue.
+        self._scans: dict[Future[None], tuple[str, float]] = {}
 
     async def find(self, paths: Iterable[str]) -> dict[str, ResolvedFile]:
         """Return the file that each path leads to."""
@@ -99,7 +101,9 @@ class FilePlaces:
         by_directory: dict[str, list[str]] = {}
         for path in sorted(paths):
             by_directory.setdefault(os.path.dirname(path), []).append(path)  # noqa: PTH120
-        left = [each for each in by_directory if each not in self._held]
+        self._scans = {scan: of_scan for scan, of_scan in self._scans.items() if not scan.done()}
+        silent = {each for each, due_s in self._scans.values() if time.monotonic() >= due_s}
+        left = [each for each in by_directory if each not in silent]
         while left:
             now, left = left[:DIRECTORIES_AT_ONCE_MAX], left[DIRECTORIES_AT_ONCE_MAX:]
             scans = [self._scan_directory(each, by_directory[each], inspect) for each in now]
@@ -114,14 +118,13 @@ class FilePlaces:
         """Read a directory's files in a daemon thread, which does not delay the agent's exit."""
         ended: Future[None] = Future()
         ended.set_running_or_notify_cancel()
-        self._held[directory] = None
+        self._scans[ended] = directory, time.monotonic() + CHECK_LIMIT_S
 
         def run() -> None:
             try:
                 for path in paths:
                     inspect(path)
             finally:
-                self._held.pop(directory, None)
                 ended.set_result(None)
 
         threading.Thread(target=run, name="file-places", daemon=True).start()

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import json
+import math
 import os
+import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -14,6 +16,7 @@ import pytest
 from msgspec.structs import replace
 
 from agent.libvirt.settings import LibvirtSettings
+from agent.libvirt.storage import file_paths
 from agent.libvirt.storage import file_users as libvirt_file_users
 from agent.libvirt.storage.file_claims import Claim, FileOnNode, Uncertainty, Use, judge
 from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, place_of
@@ -180,3 +183,33 @@ def test_backing_files_are_read_from_headers(tmp_path: Path) -> None:
     paths = [str(each) for each in (base, over, by_json, raw, tmp_path / "none")]
     found = asyncio.run(FilePlaces().backing_files(paths))
     assert [found[path] for path in paths] == ["", str(base), str(base), "", None]
+
+
+async def test_a_directory_is_skipped_only_while_a_scan_of_it_is_overdue(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    slow, other = str(tmp_path / "slow"), str(tmp_path / "other")
+    is_reading, answers = threading.Event(), threading.Event()
+
+    def blocking(path: str) -> ResolvedFile:
+        if path == slow:
+            is_reading.set()
+            answers.wait()
+        return place_of(path)
+
+    async def knows_other() -> bool:
+        return (await places.find([other]))[other].is_known
+
+    monkeypatch.setattr(file_paths, "place_of", blocking)
+    places = FilePlaces()
+    first = asyncio.create_task(places.find([slow]))
+    try:
+        await asyncio.to_thread(is_reading.wait)
+        assert await knows_other()
+        with monkeypatch.context() as later:
+            later.setattr(file_paths, "time", Mock(monotonic=lambda: math.inf))
+            assert not await knows_other()
+    finally:
+        answers.set()
+    assert (await first)[slow].is_known
+    assert await knows_other()
