@@ -547,6 +547,10 @@ class Played(Struct, frozen=True, kw_only=True):
         return (self.ended.state, error, steps, self.places, self.cordoned)
 
     @property
+    def undid(self) -> bool:
+        return any(state.undoing for state in self.history)
+
+    @property
     def turned(self) -> bool:
         """Return whether an undo found that its step had completed after all."""
         return any(

@@ -132,8 +132,10 @@ def test_new_leader_continues_an_undo_after_every_commit(
     for commit in range(1, failed.commits + 1):
         resumed = play(kind, fails, Kill(commit, after_s))
         assert resumed.killed, commit
-        # While nobody led, a step may have come to its end for good.
-        assert resumed.end == (plain(kind) if resumed.turned else failed).end, commit
+        # While nobody led, a step may have come to its end for good. Or the only failure has
+        # happened to a leader that died before it could record it.
+        goes_on = resumed.turned or (failed.undid and not resumed.undid)
+        assert resumed.end == (plain(kind) if goes_on else failed).end, commit
 
 
 @each_step_with_imports
