@@ -19,6 +19,7 @@ class WorkQueue:
         self._working: set[str] = set()
         self._again: set[str] = set()
         self._timers: dict[str, asyncio.TimerHandle] = {}
+        self._deadlines: dict[tuple[str, float], asyncio.TimerHandle] = {}
         self._available = asyncio.Event()
         self._observed: list[set[str]] = []
         self._awaited: list[tuple[set[str], asyncio.Event]] = []
@@ -39,7 +40,7 @@ class WorkQueue:
             self._available.set()
 
     def add_after(self, key: str, delay_s: float) -> None:
-        """Add a key later; of several delays the shortest counts."""
+        """Add a key later; of several delays the shortest counts, so ask again in each pass."""
         loop = asyncio.get_running_loop()
         pending = self._timers.get(key)
         if pending is not None and pending.when() <= loop.time() + delay_s:
@@ -47,6 +48,13 @@ class WorkQueue:
         if pending is not None:
             pending.cancel()
         self._timers[key] = loop.call_later(delay_s, self._due, key)
+
+    def add_at(self, key: str, time_s: float) -> None:
+        """Add a key at a time of the event loop, even if it is also added before that."""
+        deadline = key, time_s
+        if deadline not in self._deadlines:
+            loop = asyncio.get_running_loop()
+            self._deadlines[deadline] = loop.call_at(time_s, self._deadline_passed, deadline)
 
     async def take(self) -> str:
         """Return the next key; no other worker gets it until ``done``."""
@@ -102,9 +110,10 @@ class WorkQueue:
             self._observed = [other for other in self._observed if other is not touched]
 
     def close(self) -> None:
-        for timer in self._timers.values():
+        for timer in (*self._timers.values(), *self._deadlines.values()):
             timer.cancel()
         self._timers.clear()
+        self._deadlines.clear()
 
     def _next(self) -> str | None:
         has_slot = len(self._slow) < self._slow_max
@@ -113,3 +122,7 @@ class WorkQueue:
     def _due(self, key: str) -> None:
         self._timers.pop(key, None)
         self.add(key)
+
+    def _deadline_passed(self, deadline: tuple[str, float]) -> None:
+        del self._deadlines[deadline]
+        self.add(deadline[0])

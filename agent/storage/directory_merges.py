@@ -360,7 +360,7 @@ class HelperMerges:
             delay_s = RETRY_DELAYS_S[min(run.failures, len(RETRY_DELAYS_S) - 1)]
             run.failures, run.error = run.failures + 1, HypervisorError(str(error))
         run.retry_at_s = asyncio.get_running_loop().time() + delay_s
-        self._queue.add_after(desired.vm_id, delay_s)
+        self._queue.add_at(desired.vm_id, run.retry_at_s)
 
     def _cancel(self, vm_id: str) -> None:
         job = self._jobs.get(vm_id)

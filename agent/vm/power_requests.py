@@ -146,7 +146,7 @@ class PowerRequests:
             asked.fault = _UNKNOWN if asked.events_lost else _ignored(request)
             asked.done = True
         elif asked.events_lost:
-            self._queue.add_after(desired.vm_id, asked.end_s - now_s)
+            self._queue.add_at(desired.vm_id, asked.end_s)
         elif now_s >= asked.again_s:
             self._record_press(self._reboots, desired.vm_id, request)
             insist = _is_near_its_end(asked, request)
@@ -186,7 +186,7 @@ class PowerRequests:
         if asked is None or asked.number != request.number:
             asked = known[vm_id] = _PowerRequest(request.number, end_s=now_s + request.deadline_s)
         asked.again_s = now_s + PRESS_PERIOD_S
-        self._queue.add_after(vm_id, max(0.0, min(asked.again_s, asked.end_s) - now_s))
+        self._queue.add_at(vm_id, min(asked.again_s, asked.end_s))
         return asked
 
 

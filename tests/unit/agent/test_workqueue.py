@@ -115,3 +115,18 @@ async def test_finished_waits_only_for_keys_that_are_being_worked_on() -> None:
     queue.add("now")
     queue.done("now")
     await finished
+
+
+@pytest.mark.virtual_clock
+async def test_a_deadline_outlasts_earlier_timers() -> None:
+    queue, loop = WorkQueue(), asyncio.get_running_loop()
+    queue.add_after("a", 3)
+    queue.add_at("a", 9)
+    queue.add_at("a", 6)
+    queue.add_after("a", 1)
+    for expected_s in (1, 6, 9):
+        queue.done(await queue.take())
+        assert loop.time() == expected_s
+    queue.add_at("a", 9.001)
+    queue.close()
+    assert await waits(queue)

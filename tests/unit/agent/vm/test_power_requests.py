@@ -64,6 +64,28 @@ async def test_a_guest_that_ignores_its_power_button_is_shut_down_by_the_agent_i
         assert (report.power, report.answered_request) == (ObservedPower.SHUT_OFF, 1)
 
 
+@pytest.mark.parametrize(
+    ("kind", "intent", "acts"),
+    [
+        (RequestKind.SHUTDOWN, Intent.STOP, ["shutdown", "shutdown", "stop"]),
+        (RequestKind.REBOOT, Intent.RUN, ["reboot", "reboot", "end_reboot"]),
+    ],
+)
+async def test_a_request_keeps_its_times_while_the_vm_has_an_earlier_timer(kind, intent, acts):
+    async with node() as it:
+        await it.wants()
+        it.state.domains[VM].press_power_button = _deaf
+        it.hooks.acts.clear()
+        it.agent._queue.add_after(VM, 2)
+        it.agent.take(
+            desired(revision=11, intent=intent, permitted=False, request=request(kind)),
+        )
+        await asyncio.sleep(10.5)
+        assert it.hooks.acts == acts[:2]
+        await asyncio.sleep(10)
+        assert it.hooks.acts[:3] == acts
+
+
 async def test_a_guest_that_boots_when_it_is_asked_to_shut_down_is_asked_again() -> None:
     async with node() as it:
         it.agent.take(desired())
