@@ -429,6 +429,17 @@ class Hypervisor(Protocol):
         """Close the connections over which a migration copies disks, which fails it."""
         ...
 
+    async def delete_migration_targets(self, name: str, generation: int) -> None:
+        """Delete the connections that a failed migration has left of its disk copies."""
+        ...
+
+    async def is_arrival_blocked(self, name: str, generation: int) -> bool:
+        """Return whether libvirt is waiting for the QEMU of an incoming domain that has not run.
+
+        Answers at once, even if that QEMU hangs.
+        """
+        ...
+
     async def transfer(self, name: str) -> Transfer | None:
         """Return the progress of a domain's outgoing migration; None when there is none."""
         ...

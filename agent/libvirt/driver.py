@@ -504,6 +504,13 @@ class LibvirtDriver:
         close = functools.partial(live.close_disk_connections, name=name, generation=generation)
         await self._link.act(close)
 
+    async def delete_migration_targets(self, name: str, generation: int) -> None:
+        await self._act(name, generation, live.delete_stale_targets)
+
+    async def is_arrival_blocked(self, name: str, generation: int) -> bool:
+        read = functools.partial(live.is_arrival_blocked, name=name, generation=generation)
+        return await self._link.read(read)
+
     async def transfer(self, name: str) -> Transfer | None:
         return await self._link.read_job(functools.partial(live.transfer, name=name))
 

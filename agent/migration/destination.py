@@ -11,6 +11,7 @@ lock.
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import logging
 from collections import Counter
@@ -29,10 +30,15 @@ from shared.derived.vm_properties import moves_by_file
 from shared.errors import DomainNotFound, StateConflict
 from shared.journals.migration import EndState
 from shared.messages.protocol import Desired, MigrationOrder, MigrationTarget
+from shared.runtime.timeouts import TIMEOUT_FACTOR
 from shared.text.units import GIB
 
 log = logging.getLogger(__name__)
 
+# QEMU completes an arrival within a fraction of a second. The guest is paused on the source
+# meanwhile, and libvirt would wait forever.
+BLOCKED_LIMIT_S = 20.0 * TIMEOUT_FACTOR
+_BLOCKED_POLL_S = 0.05
 # End states in which the guest never ran on this node, so its domain may be destroyed.
 _NEVER_RAN = frozenset({EndState.INCOMING, EndState.NEVER_RAN, EndState.READY})
 
@@ -103,6 +109,21 @@ class MigrationDestination:
         if order.boot_id == self._node.boot_id:
             with contextlib.suppress(StateConflict):  # the relay is in use already
                 await self._admit(desired, order)
+
+    async def destroy_if_hung(self, desired: Desired, order: MigrationOrder) -> None:
+        """Destroy an incoming domain whose QEMU hangs, so that the guest continues on the source.
+
+        To the migration this is a crash of that QEMU, which it survives at any moment.
+        """
+        name, loop = desired.domain_name, asyncio.get_running_loop()
+        end_s = loop.time() + BLOCKED_LIMIT_S
+        while await self._hypervisor.is_arrival_blocked(name, order.generation):
+            if loop.time() >= end_s:
+                log.warning("%s: destroying its incoming QEMU, which hangs", desired.name)
+                with contextlib.suppress(DomainNotFound):
+                    await self._hypervisor.stop(name, order.generation)
+                return
+            await asyncio.sleep(_BLOCKED_POLL_S)
 
     async def clean(self, desired: Desired, order: MigrationOrder) -> bool:
         """Revoke the source's access, and delete what was prepared; return whether that is done.

@@ -124,6 +124,8 @@ class Migrations:
         self._fence.check(desired.term, desired.vm_id, desired.revision)
         if order.stage is not MigrationStage.PREPARE:
             await self._withdraw_offer(desired.vm_id)
+            if order.role is MigrationRole.DESTINATION:
+                await self._destination.destroy_if_hung(desired, order)
         handler = _STAGE_HANDLERS.get((order.role, order.stage), Migrations._report)
         return await handler(self, desired, order)
 
@@ -406,8 +408,19 @@ class Migrations:
             self._fence.check(desired.term, desired.vm_id, desired.revision)
             log.info("%s: resumed here, where it stays", desired.name)
             await self._hypervisor.resume(desired.domain_name, order.source_generation)
+        if order.copied and self._outgoing(desired, order) is not None:
+            await self._delete_targets(desired, order)
         await self._fence.end_outgoing(desired.vm_id)
         return await self._report(desired, order, settled=True)
+
+    async def _delete_targets(self, desired: Desired, order: MigrationOrder) -> None:
+        """A failure does not hold up the rollback: the next migration tries again."""
+        try:
+            await self._hypervisor.delete_migration_targets(
+                desired.domain_name, order.source_generation
+            )
+        except NovacronError as error:
+            log.info("%s: its disk copies are not cleaned up: %s", desired.name, error)
 
     async def _leave(self, desired: Desired, order: MigrationOrder) -> MigrationReport:
         """Delete the VM's domain and copied disks here, now that another node owns the VM.

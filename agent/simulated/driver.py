@@ -412,6 +412,18 @@ class SimulatedDriver:
     async def close_migration_disks(self, name: str, generation: int) -> None:
         """A simulated migration copies its disks at the switchover."""
 
+    async def delete_migration_targets(self, name: str, generation: int) -> None:
+        """A simulated migration leaves none."""
+
+    async def is_arrival_blocked(self, name: str, generation: int) -> bool:
+        def read() -> bool:
+            domain = self._state.domains.get(name)
+            if domain is None or domain.generation != generation:
+                return False
+            return domain.incoming and domain.hangs and domain.migration is not None
+
+        return await self._call("is_arrival_blocked", name, read)
+
     async def transfer(self, name: str) -> Transfer | None:
         def read() -> Transfer | None:
             domain = self._state.domains.get(name)

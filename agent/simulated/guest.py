@@ -179,6 +179,7 @@ class SimulatedDomain:
         # libvirt resumed it after its switchover.
         self.migration: DomainMigration | None = None
         self.incoming = self.never_ran = self.stays = False
+        self.hangs = False  # Its QEMU never completes the arrival.
         self.pause_reason = PauseReason.NONE
         self.resumed_by_libvirt = False
         self.arrived = False

@@ -41,7 +41,7 @@ class SimulatedMigration:
         self._destination = fabric.nodes[relay.destination]
         self._arrival: SimulatedDomain | None = None
         self._timer: asyncio.TimerHandle | None = None
-        self._replied = False
+        self._replied = self._is_stuck = False
         self._throttle_percent = self._paused_ms = 0
         self._downtime_before_ms = domain.max_downtime_ms
         self._stalled_since: float | None = None
@@ -82,8 +82,8 @@ class SimulatedMigration:
         )
 
     def abort(self, why: str) -> None:
-        """Abort the migration; this is impossible after the switchover."""
-        if not self.switched:
+        """Abort the migration; this is impossible once the destination has to complete it."""
+        if not (self.switched or self._is_stuck):
             self._fail(why)
 
     def relay_broke(self) -> None:
@@ -165,6 +165,9 @@ class SimulatedMigration:
         if not self._reachable(self._persist):
             return
         assert self._arrival is not None, "_prepared() came first"
+        if self._arrival.hangs:
+            self._is_stuck = True
+            return
         self._source.tpms.send(self._domain.uuid, self._destination.tpms)
         self._arrival.stays = True
         self._after(self._fabric.times.stays_s, self._resume)

@@ -56,6 +56,11 @@ def would_block(domain: libvirt.virDomain) -> bool:
         time.sleep(_POLL_S)
 
 
+def is_busy(domain: libvirt.virDomain) -> bool:
+    """Return whether libvirt has a command to a running domain's QEMU in progress."""
+    return domain.controlInfo(0)[0] in _BUSY
+
+
 def xml_of(domain: libvirt.virDomain, flags: int = 0) -> str:
     """Return a domain's XML. Raises QemuBusy at once where libvirt would wait for it."""
     if would_block(domain):

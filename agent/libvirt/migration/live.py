@@ -17,7 +17,15 @@ import libvirt
 from agent.hypervisor.port import HypervisorFacts, MigrationEnd, MigrationParameters, Transfer
 from agent.libvirt.disks.capture_jobs import STUCK, is_captured, is_stuck, is_stuck_job_error
 from agent.libvirt.disks.disk_copies import ask_qemu, qemu_version
-from agent.libvirt.domains.lifecycle import check_generation, find_domain, metadata_of, state_of
+from agent.libvirt.domains.hung import is_busy
+from agent.libvirt.domains.lifecycle import (
+    PAUSED_MIGRATING,
+    check_generation,
+    find_domain,
+    metadata_of,
+    state_of,
+)
+from agent.libvirt.migration.nbd_targets import close_targets, delete_targets
 from agent.libvirt.migration.no_resume import without_resume
 from agent.libvirt.node.facts import ARCHITECTURE
 from agent.libvirt.xml.domain import parse_xml
@@ -55,6 +63,8 @@ _BASE_FLAGS = (
     | libvirt.VIR_MIGRATE_PERSIST_DEST
     | libvirt.VIR_MIGRATE_UNDEFINE_SOURCE
 )
+# The domain has stopped, or no longer exists.
+_GONE = frozenset({libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_NO_DOMAIN})
 _ACTIVE_JOBS = frozenset({libvirt.VIR_DOMAIN_JOB_BOUNDED, libvirt.VIR_DOMAIN_JOB_UNBOUNDED})
 # QEMU's migration thread can deadlock if connections are closed before their senders have blocked.
 _CANCEL_S = 3.0 * TIMEOUT_FACTOR
@@ -239,6 +249,7 @@ def migrate(
         # cleaned up.
         flags &= ~libvirt.VIR_MIGRATE_UNDEFINE_SOURCE
     if outgoing.copied:
+        delete_stale_targets(domain)
         flags |= (
             libvirt.VIR_MIGRATE_NON_SHARED_INC
             if outgoing.by_file
@@ -300,14 +311,30 @@ def close_cancelled(connection: libvirt.virConnect, name: str, generation: int) 
 
 
 def close_disk_connections(connection: libvirt.virConnect, name: str, generation: int) -> None:
-    """Fail the disk copies of a migration. An aborted one waits for its writes as long as TCP does.
+    close_targets(_domain(connection, name, generation))
 
-    libvirt calls their targets ``migration-vda-storage``; the guest's own disks have other names.
+
+def delete_stale_targets(domain: libvirt.virDomain) -> None:
+    """Delete what earlier migrations have left of their disk copies in a domain's QEMU."""
+    if domain.isActive() and _operation(domain) != _OUT:
+        delete_targets(domain)
+
+
+def is_arrival_blocked(connection: libvirt.virConnect, name: str, generation: int) -> bool:
+    """Return whether libvirt is waiting for an incoming domain's QEMU, before its guest can run.
+
+    No call here waits for that QEMU. libvirt makes the domain persistent before it resumes it.
     """
-    domain = _domain(connection, name, generation)
-    instances = ask_qemu(domain, "query-yank")
-    if targets := [one for one in instances if one.get("node-name", "").startswith("migration-")]:
-        ask_qemu(domain, "yank", instances=targets)
+    domain = find_domain(connection, name)
+    try:
+        if domain is None or domain.isPersistent() or tuple(domain.state()) != PAUSED_MIGRATING:
+            return False
+        metadata = metadata_of(domain)
+        return metadata is not None and metadata.generation == generation and is_busy(domain)
+    except libvirt.libvirtError as error:
+        if error.get_error_code() not in _GONE:
+            raise
+        return False
 
 
 def set_max_downtime(
@@ -414,8 +441,8 @@ def _job(domain: libvirt.virDomain) -> dict[str, Any] | None:
     try:
         stats: dict[str, Any] = domain.jobStats(0)
     except libvirt.libvirtError as error:
-        if error.get_error_code() in (libvirt.VIR_ERR_OPERATION_INVALID, libvirt.VIR_ERR_NO_DOMAIN):
-            return None  # it is not running
+        if error.get_error_code() in _GONE:
+            return None
         # An incoming migration is the only job without statistics.
         if error.get_error_code() == libvirt.VIR_ERR_OPERATION_UNSUPPORTED:
             return {"operation": _IN}

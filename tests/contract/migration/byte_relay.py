@@ -10,6 +10,7 @@ import contextlib
 import socket
 import struct
 import threading
+from collections.abc import Callable
 from pathlib import Path
 
 from agent.relay.gate import gate_file, pass_gate
@@ -28,6 +29,8 @@ class ByteRelay:
         """
         self._target = target
         self._holds_the_switch = holds_the_switch
+        # Called before the destination is told to complete the migration.
+        self.before_finish: Callable[[], None] = lambda: None
         self._heard = b""
         self._broken = False
         self._passing = threading.Event()
@@ -77,8 +80,10 @@ class ByteRelay:
             while piece := one.recv(_PIECE_BYTES):
                 if not asks:
                     self._passing.wait()
-                elif self._holds_the_switch and _FINISH in self._calls(piece):
-                    self._passing.clear()
+                elif _FINISH in self._calls(piece):
+                    self.before_finish()
+                    if self._holds_the_switch:
+                        self._passing.clear()
                 if self._broken:
                     break
                 other.sendall(piece)

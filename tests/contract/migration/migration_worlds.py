@@ -163,6 +163,11 @@ class LibvirtMigrationWorld:
         """Have the QEMU that the guest comes to take nothing more in."""
         self._destination.signal_qemu(name, signal.SIGSTOP)
 
+    def hang_at_switchover(self, name: str) -> None:
+        """Freeze the destination's QEMU once the source has sent everything."""
+        assert self._relay is not None, "it was opened"
+        self._relay.before_finish = lambda: self.stop_reading(name)
+
     def hold_replies(self) -> None:
         self._holds_the_switch = True
 

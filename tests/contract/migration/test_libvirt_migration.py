@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import json
 import random
 import signal
 
@@ -13,7 +15,7 @@ from agent.hypervisor.image_pool import DiskFacts, ImageDisk
 from agent.hypervisor.port import MigrationEnd
 from agent.libvirt.driver import LibvirtDriver
 from shared.derived.vm_properties import volume_name
-from shared.errors import HypervisorError
+from shared.errors import DomainNotFound, HypervisorError
 from shared.journals.migration import EndState
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.spec_parts import Cdrom
@@ -38,6 +40,7 @@ from tests.worlds.contract.hypervisor import (
     until_counts,
 )
 from tests.worlds.contract.hypervisor_migration import (
+    ROOT,
     set_out,
     set_out_to_linger,
     set_out_to_the_switch,
@@ -103,6 +106,66 @@ async def test_a_transfer_that_fails_at_the_switch_returns_by_itself_and_needs_n
     await until_state(destination, EndState.ABSENT)
     assert await source.migration_end(NAME) == MigrationEnd(generation=1, state=EndState.RUNNING)
     assert not await source.pause_if_resumed(NAME, 1)
+
+
+@pytest.mark.long
+async def test_a_destination_that_hangs_at_the_switchover_is_found_and_destroyed(
+    world: LibvirtMigrationWorld,
+) -> None:
+    source, destination = world.one.driver, world.two.driver
+    move, _ = await set_out_to_linger(world)
+    assert not await destination.is_arrival_blocked(NAME, 2)
+    world.hang_at_switchover(NAME)
+    process_of(world).virsh("migrate-setspeed", NAME, "1000")
+
+    await until(lambda: destination.is_arrival_blocked(NAME, 2), "a blocked arrival")
+    for _ in range(20):
+        await asyncio.sleep(0.05)
+        assert await destination.is_arrival_blocked(NAME, 2)
+    assert not await destination.is_arrival_blocked(NAME, 1)
+    assert not await source.is_arrival_blocked(NAME, 1)
+    assert await power_of(source) is ObservedPower.PAUSED
+
+    with contextlib.suppress(DomainNotFound):
+        await destination.stop(NAME, 2)
+    with pytest.raises(HypervisorError):
+        await move
+    await until_state(destination, EndState.ABSENT)
+    assert await state_of(source) is EndState.RUNNING
+
+
+@pytest.mark.parametrize("by", ["the rollback", "the next migration"])
+async def test_a_disk_copy_that_libvirt_has_forgotten_is_deleted(
+    world: LibvirtMigrationWorld, by: str
+) -> None:
+    source, wanted = world.one.driver, definition(disks=(ROOT,))
+    for driver in (source, world.two.driver):
+        await driver.ensure_volume("default", volume_name(NAME, "root"), 1)
+    await run_guest(source, wanted)
+
+    def ask(command, **arguments):
+        asked = json.dumps({"execute": command, "arguments": arguments})
+        return json.loads(process_of(world).virsh("qemu-monitor-command", NAME, asked))["return"]
+
+    path = process_of(world).root / "nbd.sock"
+    serve = ("qemu-nbd", "--socket", str(path), "--image-opts", "driver=null-co")
+    server = await asyncio.create_subprocess_exec(*serve, umask=0)
+    try:
+        await until(lambda: asyncio.to_thread(path.exists), "an NBD server")
+        storage = {"node-name": "migration-vda-storage", "driver": "nbd"}
+        ask("blockdev-add", server={"type": "unix", "path": str(path)}, **storage)
+        target = {"node-name": "migration-vda-format", "driver": "raw"}
+        ask("blockdev-add", file="migration-vda-storage", **target)
+    finally:
+        server.terminate()
+        await server.wait()
+
+    if by == "the rollback":
+        await source.delete_migration_targets(NAME, 1)
+        assert "migration-vda" not in str(ask("query-named-block-nodes"))
+    else:
+        await (await set_out(world, wanted, copied=("root",)))
+        assert await state_of(world.two.driver) is EndState.RUNNING
 
 
 async def test_a_guest_that_somebody_paused_as_it_moved_is_resumed_by_libvirt(

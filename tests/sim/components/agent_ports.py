@@ -410,6 +410,12 @@ class ProcessHypervisor:
     async def close_migration_disks(self, name: str, generation: int) -> None:
         await self._calls.act(lambda driver: driver.close_migration_disks(name, generation))
 
+    async def delete_migration_targets(self, name: str, generation: int) -> None:
+        await self._calls.act(lambda driver: driver.delete_migration_targets(name, generation))
+
+    async def is_arrival_blocked(self, name: str, generation: int) -> bool:
+        return await self._calls.quick(lambda driver: driver.is_arrival_blocked(name, generation))
+
     async def transfer(self, name: str) -> Transfer | None:
         return await self._calls.quick(lambda driver: driver.transfer(name))
 

@@ -9,11 +9,14 @@ from unittest.mock import patch
 import pytest
 from msgspec.structs import replace
 
+from agent.migration.destination import BLOCKED_LIMIT_S
 from agent.simulated.driver import SimulatedDriver
 from agent.simulated.guest import PauseReason, SimulatedDomain
 from agent.simulated.migration import SimulatedMigration
+from agent.vm.reconciler import RESYNC_PERIOD_S
 from agent.vm.workers import WORKERS
 from controlplane.sagas.engine import LOG_WAIT_AFTER_S
+from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
 from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, NewVm
 from controlplane.services.vm.migrations import migrate_vm
@@ -365,5 +368,27 @@ def test_a_guest_partly_in_ceph_is_guarded_and_keeps_its_leases(
             assert (await bench.ended(operation)).state is OperationState.FAILED
         assert takes_leases.call_count == (disk_leases and not has_shared_lease)
         assert source.power is ObservedPower.RUNNING
+
+    run(story)
+
+
+@pytest.mark.parametrize("disks", [LOCAL, IN_CEPH], ids=["local", "in Ceph"])
+@pytest.mark.parametrize("is_cancelled", [False, True])
+def test_a_guest_continues_on_the_source_if_its_new_qemu_hangs(disks, is_cancelled) -> None:
+    async def story(bench: Bench) -> None:
+        home, away = await start_in_ceph(bench, disks)
+        operation = await bench.migrate()
+        source, there = guest(bench, home, vm_of(bench)), bench.cluster.nodes[away].state.domains
+        await bench.until(lambda: source.name in there, look_s=0.01)
+        there[source.name].hangs = True
+        await bench.until(lambda: source.power is ObservedPower.PAUSED, look_s=0.01)
+        if is_cancelled:
+            await cancel_operation(bench.cluster.context(), ADMIN, operation.id)
+
+        ended = await bench.ended(operation, wait_s=RESYNC_PERIOD_S + BLOCKED_LIMIT_S + 10)
+        assert ended.state is (OperationState.CANCELLED if is_cancelled else OperationState.FAILED)
+        assert (source.power, await bench.where()) == (ObservedPower.RUNNING, home)
+        await bench.settled()
+        assert (vm_of(bench).status.crashes, there) == (0, {})
 
     run(story)

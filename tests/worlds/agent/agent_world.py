@@ -36,6 +36,7 @@ READS = frozenset(
         "domains",
         "facts",
         "migration_end",
+        "is_arrival_blocked",
         "transfer",
         "figures",
         "layout",
