@@ -27,6 +27,7 @@ export function Membership() {
       h(Button, { not, onClick: createToken }, "Create join token"),
       " ",
       own.data && h(Button, { not, onClick: edit }, "Edit labels"),
+      own.problem && h(ProblemBand, { problem: own.problem, retry: own.reload }),
     );
     return h(Empty, { action }, "This cluster is not a member of a federation.");
   }
