@@ -218,12 +218,19 @@ def deletions_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[
                 lost -= {upper for f in disks.files for _, upper in mergeable_pairs(disks, f.files)}
             if deleted.volume is not None and deleted.volume.unconfirmed_top is not None:
                 lost.discard(deleted.volume.unconfirmed_top.file)
-            if lost and (deleted.vm is None or may_have_run(deleted.vm)):
+            if lost and (deleted.vm is None or _had_disks(replay, deleted.vm)):
                 yield f"{node.node} lacks {min(lost)} of the deleted {deleted.id}"
     vms = (*replay.vms.values(), *(d.vm for d in replay.kept.records.values() if d.vm))
     used = {key for vm in vms for key in (vm.id, vm.seed, with_next_settings(vm).seed)}
     for key in sorted(replay.kept.secrets - used):
         yield f"the secrets in {key} belong to no VM"
+
+
+def _had_disks(replay: Replay, vm: Vm) -> bool:
+    """A migration defines the domain of a VM that has never started, and creates no disks."""
+    if vm.id in replay.presumed_run:
+        return any(vm_id == vm.id for vm_id, _ in replay.started)
+    return may_have_run(vm)
 
 
 def _salvaged_files(replay: Replay, found: Found | None) -> set[str]:

@@ -100,6 +100,8 @@ class Replay:
         # VMs that the restore of a backup makes, and takes back if it fails.
         self.on_trial: dict[str, None] = {}
         self.deleted: dict[str, None] = {}
+        # VMs that count as having run only because a recovery has found their domains.
+        self.presumed_run: set[str] = set()
         # By node and name: deleted files whose data is in another file.
         self.merged: set[tuple[str, str]] = set()
         # On which nodes the state that a VM's guest has come to is whole: where it ran last, and
@@ -319,6 +321,9 @@ class Replay:
                 self.on_trial[record_id] = None
             elif record.status.backup is None and not record.deleting:
                 self.on_trial.pop(record_id, None)
+            last = self.vms.get(record_id)
+            if last and last.status.unproven and record.status.has_run and not last.status.has_run:
+                self.presumed_run.add(record_id)
             self.vms[record_id] = record
             self._note_rights(record)
         elif isinstance(record, Node):

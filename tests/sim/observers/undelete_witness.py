@@ -108,7 +108,12 @@ class UndeleteWitness:
             had = remains.disks.get(disk_of_file(file.name))
             if had is not None and state.storage.read(file) != had:
                 yield f"{vm.id} starts with other data in {file.name} than its last guest wrote"
-        if remains.firmware not in (None, firmware := self._firmware(event.node, vm)):
+        if remains.firmware is None:
+            return
+        secret, variables = self._firmware(event.node, vm)
+        # A VM that had no secret may have been given a TPM since.
+        firmware = (secret if remains.firmware[0] else b"", variables)
+        if firmware != remains.firmware:
             yield f"{vm.id} starts with the firmware state {firmware}, and had {remains.firmware}"
 
     def _recorded(self, record: object) -> Iterator[str]:
