@@ -121,7 +121,8 @@ def give_up_record(
     is_gone = _is_deleted_since(vm, copy)
     deletion = RestoreDeleted(copy=copy, node_id=holder.id) if is_gone and copy and holder else None
     if deletion is not None:
-        status = replace(vm.status, node=deletion.node_id)
+        last = transaction.node_by_name(deletion.copy.volumes_node)
+        status = replace(vm.status, node=deletion.node_id if last is None else last.id)
         _free_volumes(transaction, replace(deletion.copy.vm, status=status))
     elif vm.deletion is not None:
         with_kept_disks(transaction, vm)

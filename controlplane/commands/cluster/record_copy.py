@@ -49,7 +49,8 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     is that of its VM group. It and the ``security_groups`` are only compared with the restored
     ones. Of two copies, the one with the greater ``as_of`` (epoch and revision) is newer. ``gaps``
     are the periods whose records earlier restores had lost. With ``deleted_at``, it is a deleted
-    VM, and ``vm`` has the deletion. ``member`` and ``series`` are those of a recovery plan's VM.
+    VM, and ``vm`` has the deletion; if ``node`` has taken it over since, ``volumes_node`` names the
+    node on which it left its volumes. ``member`` and ``series`` are those of a recovery plan's VM.
     """
 
     vm: Vm
@@ -65,6 +66,7 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     as_of: tuple[int, int] = (0, 0)
     gaps: tuple[tuple[datetime, datetime], ...] = ()
     deleted_at: datetime | None = None
+    volumes_node: str = ""
     member: RecoveryMember | None = None
     series: StandbySeries | None = None
 
@@ -119,7 +121,9 @@ def copy_of_deleted(state: ClusterState, deleted: Deleted) -> RecordCopy | None:
         return None
     status = replace(vm.status, node=deleted.node)
     copy = copy_of(state, replace(vm, deleting=True, deletion=deleted.deletion, status=status))
-    return copy and replace(copy, deleted_at=deleted.deleted_at)
+    last = state.find(Node, vm.status.node or "")
+    volumes_node = "" if last is None or last.id == deleted.node else last.name
+    return copy and replace(copy, deleted_at=deleted.deleted_at, volumes_node=volumes_node)
 
 
 def summary_of(copy: RecordCopy) -> UnrecordedVm:

@@ -79,5 +79,6 @@ RECORD_COPIES = (
         as_of=(2, 918842),
         gaps=((AT, AT),),
         deleted_at=AT,
+        volumes_node="kvm2",
     ),
 )

@@ -1,0 +1,1 @@
+"""Tests of deleted VMs and volumes in the simulated cluster."""
