@@ -181,8 +181,7 @@ class SimulatedDomain:
         self.incoming = self.never_ran = self.stays = False
         self.hangs = False  # Its QEMU never completes the arrival.
         self.pause_reason = PauseReason.NONE
-        self.resumed_by_libvirt = False
-        self.arrived = False
+        self.resumed_by_libvirt = self.arrived = False
         self.was_paused = False
         # Another tool has migrated its guest away, and libvirtd still knows that.
         self.migrated = False

@@ -275,6 +275,16 @@ def migrate(
         flags |= libvirt.VIR_MIGRATE_PAUSED
     if outgoing.auto_converge and migration_needs(xml).domain_type == KVM:
         flags |= libvirt.VIR_MIGRATE_AUTO_CONVERGE
+    _send(connection, domain, outgoing, parameters, flags)
+
+
+def _send(
+    connection: libvirt.virConnect,
+    domain: libvirt.virDomain,
+    outgoing: MigrationParameters,
+    parameters: dict[str, Any],
+    flags: int,
+) -> None:
     with without_resume(domain, outgoing.uri) if outgoing.no_resume else contextlib.nullcontext():
         try:
             domain.migrateToURI3(outgoing.uri, parameters, flags)

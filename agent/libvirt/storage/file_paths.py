@@ -13,7 +13,6 @@ import json
 import os
 import stat
 import threading
-import time
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import Future
 from pathlib import Path
@@ -102,7 +101,8 @@ class FilePlaces:
         for path in sorted(paths):
             by_directory.setdefault(os.path.dirname(path), []).append(path)  # noqa: PTH120
         self._scans = {scan: of_scan for scan, of_scan in self._scans.items() if not scan.done()}
-        silent = {each for each, due_s in self._scans.values() if time.monotonic() >= due_s}
+        now_s = asyncio.get_running_loop().time()
+        silent = {each for each, due_s in self._scans.values() if now_s >= due_s}
         left = [each for each in by_directory if each not in silent]
         while left:
             now, left = left[:DIRECTORIES_AT_ONCE_MAX], left[DIRECTORIES_AT_ONCE_MAX:]
@@ -118,7 +118,7 @@ class FilePlaces:
         """Read a directory's files in a daemon thread, which does not delay the agent's exit."""
         ended: Future[None] = Future()
         ended.set_running_or_notify_cancel()
-        self._scans[ended] = directory, time.monotonic() + CHECK_LIMIT_S
+        self._scans[ended] = directory, asyncio.get_running_loop().time() + CHECK_LIMIT_S
 
         def run() -> None:
             try:

@@ -207,7 +207,7 @@ async def test_a_directory_is_skipped_only_while_a_scan_of_it_is_overdue(
         await asyncio.to_thread(is_reading.wait)
         assert await knows_other()
         with monkeypatch.context() as later:
-            later.setattr(file_paths, "time", Mock(monotonic=lambda: math.inf))
+            later.setattr(asyncio.get_running_loop(), "time", lambda: math.inf)
             assert not await knows_other()
     finally:
         answers.set()
