@@ -89,6 +89,9 @@ class CopyMode(Struct, frozen=True, kw_only=True):
     pool, or else the original's backing file. ``mib_per_s``: 0 for no limit. ``synchronous``: a
     write of the guest completes only when it has reached the copy too. The copy is encrypted
     with ``key``, or else like the original.
+
+    A shallow copy is never synchronous. libvirt opens its backing file only at the pivot, so QEMU
+    would fill the rest of a partly written cluster with zeros.
     """
 
     shallow: bool = False
@@ -96,6 +99,10 @@ class CopyMode(Struct, frozen=True, kw_only=True):
     mib_per_s: int = 0
     synchronous: bool = False
     key: str = ""
+
+    def __post_init__(self) -> None:
+        if self.shallow and self.synchronous:
+            raise ValueError("a shallow copy with synchronous writes loses data")
 
 
 WHOLE_COPY = CopyMode()

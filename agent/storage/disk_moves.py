@@ -296,7 +296,9 @@ class DiskMoves:
         copy = await self._disks.copy_of(name, generation, here.target)
         if copy is not None and copy.file == move.files[-1].copy:
             # libvirt may execute a dead agent's call after the next one has deleted lower files.
-            if not copying.is_outrun and (copying.has_lower_files or len(move.files) == 1):
+            # And a shallow copy that an agent of 0.7 has begun may have synchronous writes.
+            is_single = len(move.files) == len(here.files) == 1
+            if not copying.is_outrun and (copying.has_lower_files or is_single):
                 return await copying.watch(generation, here.target)
             await self._disks.end_copy(name, generation, here.target)
         elif copying.has_started(generation) and not copying.is_outrun:

@@ -1,7 +1,7 @@
 """Runs the copying of one disk's move in the background, and knows how far it is.
 
 Held in memory only: an agent that has restarted copies again, unless QEMU is at it already and the
-disk is one file.
+disk has no backing file.
 """
 
 from __future__ import annotations
@@ -48,7 +48,8 @@ class MoveCopying:
     """``delete`` deletes copies, and ``wake(vm_id)`` reconciles the VM again.
 
     ``plan`` is empty until the caller has made it. ``is_outrun``: the guest writes faster than its
-    QEMU copies. ``ready_or_failed`` is set while the copies are ready, and after a failure.
+    QEMU copies, and the copy must begin again with synchronous writes. ``ready_or_failed`` is set
+    while the copies are ready, and after a failure.
     """
 
     def __init__(
@@ -169,7 +170,7 @@ class MoveCopying:
         self._is_synchronous = self._is_synchronous or self.is_outrun
         self.is_outrun = False
         mode = CopyMode(
-            shallow=last.file.below is not None or last.file.image is not None,
+            shallow=self._is_shallow(),
             below=last.file.below,
             mib_per_s=self.move.mib_per_s,
             synchronous=self._is_synchronous,
@@ -200,7 +201,8 @@ class MoveCopying:
                 self._note(self.move.files[-1].copy, copy.done_bytes, copy.total_bytes)
                 self._set_ready(copy.has_all and left_bytes <= SWITCH_BYTES_MAX)
                 if earlier is None or loop.time() - compared_s >= OUTRUN_PERIOD_S:
-                    may_change = not self._is_synchronous and not self.ready_or_failed.is_set()
+                    is_final = self._is_synchronous or self._is_shallow()
+                    may_change = not is_final and not self.ready_or_failed.is_set()
                     if may_change and earlier is not None and _is_outrun(earlier, copy):
                         log.info("%s: its guest writes faster than the copy", self._vm_id)
                         self.is_outrun = True
@@ -262,6 +264,10 @@ class MoveCopying:
 
         self._task = asyncio.create_task(guarded())
         self._task.add_done_callback(ended)
+
+    def _is_shallow(self) -> bool:
+        """Return whether the last file's copy has a backing file."""
+        return any(each.file.below or each.file.image for each in self.plan[-1:])
 
     def _is_busy(self) -> bool:
         return self._task is not None and not self._task.done()

@@ -44,7 +44,7 @@ from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 log = logging.getLogger(__name__)
 
-# A small copy that takes longer is outrun by the guest. The next one makes its writes wait.
+# A copy that has no less left to do after this time is outrun by the guest.
 COPY_LIMIT_S = 30.0 * TIMEOUT_FACTOR
 # A pause takes less than a second, unless a pool hangs. systemd waits 30 s for the agent's stop.
 STOP_LIMIT_S = 12.0
@@ -54,13 +54,17 @@ _POWERS = {Intent.RUN: ObservedPower.RUNNING, Intent.PAUSE: ObservedPower.PAUSED
 
 
 class _Plan(Struct, kw_only=True):
-    """A requested pivot; ``below`` is its copy's backing file, and ``until_s`` set once begun."""
+    """A requested pivot; ``below`` is its copy's backing file, and ``until_s`` set once begun.
+
+    By then, the copy must have less than ``left_bytes`` to do.
+    """
 
     request: PivotRequest
     generation: int
     target: str
     below: str
     until_s: float | None = None
+    left_bytes: int | None = None
 
 
 class Pivots:
@@ -78,7 +82,6 @@ class Pivots:
         self._fence = fence
         self._precedence = precedence
         self._plans: dict[str, _Plan] = {}
-        self._outrun: set[str] = set()
         self._is_stopping = False
         # By VM: the end of a step that may pause its guest.
         self._steps: dict[str, asyncio.Future[None]] = {}
@@ -89,7 +92,6 @@ class Pivots:
 
     def forget(self, vm_id: str) -> None:
         self.withdraw(vm_id)
-        self._outrun.discard(vm_id)
         self.errors.pop(vm_id, None)
 
     async def ask(self, desired: Desired, request: PivotRequest, target: str, below: str) -> None:
@@ -269,7 +271,7 @@ class Pivots:
                 name, generation, {plan.target: new}, quiesced=False
             )
             return
-        mode = CopyMode(shallow=True, below=plan.below, synchronous=desired.vm_id in self._outrun)
+        mode = CopyMode(shallow=True, below=plan.below)
         await self._disks.begin_copy(name, generation, plan.target, new, mode)
 
     async def _record_open(self, desired: Desired, pivot: DiskPivot) -> None:
@@ -290,13 +292,14 @@ class Pivots:
                 f"QEMU aborted the copy of {pivot.old!r}: check whether pool {pivot.pool!r} is "
                 "full or has errors, and read QEMU's log"
             )
-        if copy.has_all and copy.total_bytes - copy.done_bytes <= SWITCH_BYTES_MAX:
+        left_bytes = copy.total_bytes - copy.done_bytes
+        if copy.has_all and left_bytes <= SWITCH_BYTES_MAX:
             return True
         await check_merge_space(self._restores, pivot.pool)
-        is_late = asyncio.get_running_loop().time() > (plan.until_s or 0.0)
-        if is_late and desired.vm_id not in self._outrun:
-            self._outrun.add(desired.vm_id)
-            raise HypervisorError(f"the guest writes to {pivot.old!r} faster than it is copied")
+        if (now_s := asyncio.get_running_loop().time()) > (plan.until_s or 0.0):
+            if plan.left_bytes is not None and left_bytes >= plan.left_bytes:
+                raise HypervisorError(f"the guest writes to {pivot.old!r} faster than it is copied")
+            plan.until_s, plan.left_bytes = now_s + COPY_LIMIT_S, left_bytes
         return False
 
     async def _switch(self, desired: Desired, pivot: DiskPivot, target: str) -> None:
@@ -313,7 +316,6 @@ class Pivots:
             self.errors[desired.vm_id] = error
         if await self._decide(desired, pivot):
             await self._delete_old(desired, pivot)
-            self._outrun.discard(desired.vm_id)
         if desired.intent is Intent.RUN:
             await self._hypervisor.resume(name, generation)
 

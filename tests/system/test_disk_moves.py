@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from agent.storage.move_copying import OUTRUN_PERIOD_S
 from controlplane.cli.core.client import path_of
 from controlplane.commands.vm.disk_moves import MOVE_DISK
 from sdk.views.operation import OperationView
@@ -149,14 +150,21 @@ def test_vm_stops_and_starts_while_its_disk_is_copied(disk: MovingDisk) -> None:
     disk.blocks.check(disk.guest)
 
 
-def test_guest_that_outruns_the_copy_arrives(cell: BackupCell) -> None:
+@pytest.mark.parametrize("pool", ["shared", FAST])
+def test_guest_that_outruns_the_copy_loses_nothing(cell: BackupCell, pool: str) -> None:
+    """A copy in the shared pool contains the image; the other has to wait for a calm guest."""
     with writing(cell) as disk:
         disk.guest.run("dd if=/dev/urandom of=/piece bs=1M count=40 2>&-")
         disk.guest.start(BUSY)
-        began_s = time.monotonic()
-        succeeded(cell.api.wait(disk.ask(FAST, SLOW_MIB_PER_S), SETTLE_LIMIT_S))
-        print(f"it has arrived after {time.monotonic() - began_s:.0f} s")
+        expected = disk.guest.checksum()
+        asked = disk.ask(pool, SLOW_MIB_PER_S)
+        if pool == FAST:
+            time.sleep(3 * OUTRUN_PERIOD_S)
+            assert cell.api.operation(asked.id).phase == "copy"
+            disk.guest.run("touch /calm")
+        succeeded(cell.api.wait(asked, SETTLE_LIMIT_S))
         disk.guest.run("touch /calm")
+        assert disk.guest.checksum() == expected
         disk.blocks.check(disk.guest)
         read = "dd if=/dev/vda bs=1M skip=100 count=40 iflag=direct 2>&-"
         disk.guest.run(f"{read} | cmp - /piece")

@@ -21,8 +21,8 @@ from shared.errors import GenerationMismatch, HypervisorError, HypervisorUnavail
 from shared.model import BootSpec, DiskSpec, NicSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile
 from shared.parts.spec_parts import Cdrom, IoLimits, Watchdog
-from shared.text.units import GIB, MIB
-from tests.contract.disks.disk_files import qemu_img, shows_the_same
+from shared.text.units import GIB, KIB, MIB
+from tests.contract.disks.disk_files import qemu_img, shows, shows_the_same
 from tests.contract.hypervisor_worlds import libvirt_driver, libvirt_settings
 from tests.contract.libvirt_process import LibvirtProcess, libvirt_process
 from tests.worlds.contract.guest_disks import (
@@ -50,6 +50,7 @@ from tests.worlds.core.world import desired
 
 __all__ = ["driver"]
 
+FIRST_DISK = "/machine/peripheral/virtio-disk0/virtio-backend"
 INSTALLER, DRIVERS = "image-0000000000000000000000001", "image-0000000000000000000000002"
 
 
@@ -238,12 +239,51 @@ async def test_a_guest_goes_on_in_a_copy_of_its_last_file(driver: Driver) -> Non
         return found is not None and found.has_all
 
     for name, below in ((ROOT_2, None), (last, lower)):
-        mode = CopyMode(shallow=True, below=below, mib_per_s=1000, synchronous=bool(below))
+        mode = CopyMode(shallow=True, below=below, mib_per_s=1000)
         await driver.disks.begin_copy(NAME, 1, "vda", PoolFile(pool="default", name=name), mode)
         await until(is_complete, "the file is copied")
         await driver.disks.switch_to_copy(NAME, 1, "vda")
         assert (await attached(driver))["vda"].files == (below or ROOT, name)
     assert await power_of(driver) is ObservedPower.RUNNING
+
+
+@pytest.mark.libvirt
+@pytest.mark.both_debians
+@pytest.mark.parametrize(
+    "mode", [CopyMode(shallow=True), CopyMode(synchronous=True)], ids=["shallow", "synchronous"]
+)
+async def test_small_writes_during_a_copy_keep_the_rest_of_their_clusters(
+    libvirtd: LibvirtProcess, mode: CopyMode
+) -> None:
+    """The clusters are in the backing file, which a shallow copy gets only at the pivot."""
+    expected = bytearray(MIB)
+
+    def write(offset: int, count: int, byte: int) -> None:
+        expected[offset : offset + count] = bytes([byte]) * count
+        pattern = f"-P {byte}" if byte else "-z -u"
+        command = f'qemu-io -d {FIRST_DISK} "write {pattern} {offset} {count}"'
+        assert not libvirtd.virsh("qemu-monitor-command", NAME, "--hmp", command).strip()
+
+    async def is_complete() -> bool:
+        found = await driver.disks.copy_of(NAME, 1, "vda")
+        return found is not None and found.has_all
+
+    async with libvirt_driver(libvirt_settings(libvirtd)) as driver:
+        await start(driver)
+        write(0, MIB, 1)
+        await snapshot(driver, ROOT_1)
+        await driver.disks.begin_copy(NAME, 1, "vda", PoolFile(pool="default", name=ROOT_2), mode)
+        await until(is_complete, "the file is copied")
+        write(4 * KIB, 512, 2)
+        write(68 * KIB, 4 * KIB, 0)
+        write(128 * KIB, 64 * KIB, 0)
+        write(252 * KIB, 72 * KIB, 3)
+        await driver.disks.switch_to_copy(NAME, 1, "vda")
+        await driver.pause(NAME, 1)
+        try:
+            assert shows(libvirtd.pool_dir / ROOT_2, expected)
+        finally:
+            await remove_all(driver)
 
 
 async def test_a_stopped_domain_is_defined_with_another_file(driver: Driver) -> None:

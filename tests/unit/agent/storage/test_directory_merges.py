@@ -9,7 +9,7 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
+from agent.hypervisor.disk_plan import AttachedDisk, DiskCopy, PoolVolumes
 from agent.storage.pivots import COPY_LIMIT_S, was_made
 from agent.storage.revert_checks import answer_revert_query
 from shared.errors import HypervisorError
@@ -228,12 +228,29 @@ async def test_pool_without_the_disks_files_decides_nothing() -> None:
         assert report.pivot_result is None
 
 
-async def test_pivot_is_given_up_for_a_guest_that_outruns_its_copy() -> None:
+async def test_slow_copy_of_a_pivot_continues_while_it_gains() -> None:
     async with node() as it:
         await await_request(it)
-        it.state.fabric.times = replace(it.state.fabric.times, fetch_s=10 * COPY_LIMIT_S)
+        it.state.fabric.times = replace(it.state.fabric.times, fetch_s=4 * COPY_LIMIT_S)
         await grant(it)
-        await asyncio.sleep(COPY_LIMIT_S)
+        await asyncio.sleep(4 * COPY_LIMIT_S)
+        assert it.reports[-1].pivot_result == PivotResult(change=4, is_made=True)
+
+
+async def test_pivot_is_given_up_for_a_guest_that_outruns_its_copy(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async with node() as it:
+        await await_request(it)
+        copy_of = it.driver.disks.copy_of
+
+        async def never_less(*arguments: Any) -> DiskCopy | None:
+            copy = await copy_of(*arguments)
+            return copy and replace(copy, done_bytes=1, has_all=False)
+
+        monkeypatch.setattr(it.driver.disks, "copy_of", never_less)
+        await grant(it)
+        await asyncio.sleep(2 * COPY_LIMIT_S + 5)
         report = it.reports[-1]
         assert report.pivot_result == PivotResult(change=4, is_made=False)
         assert "faster than it is copied" in str(report.fault)
