@@ -263,7 +263,10 @@ PLANTED: tuple[PlantedBug, ...] = (
     PlantedBug(tenants.ids_open_every_tenant, teams.tenants_are_apart, among=TEAMS),
     PlantedBug(tenants.roles_are_remembered, teams.ended_rights_are_refused, among=TEAMS),
     PlantedBug(
-        tenants.cut_off_replicas_admit_users, teams.ended_rights_are_refused, first=61, among=TEAMS
+        tenants.cut_off_replicas_admit_users,
+        teams.ended_rights_are_refused,
+        first=11,
+        among=replace(TEAMS, faults=80),  # A right must end while a replica is cut off.
     ),
     PlantedBug(
         signing_on.rules_are_remembered, sign_ons.ended_sign_ons_are_refused, among=SIGN_ONS
