@@ -227,18 +227,35 @@ class DiskFollowing:
                 await self._hypervisor.delete_unused((each.new,), Caution.KNOWN)
                 raise
             return False
-        await self.switch(desired, here.target)
+        await self.switch(desired, here.target, each.new)
         if not self.is_complete_name(vm_id, each.new.name):
             return False
         self._started_s.pop(each.new, None)
         return True
 
-    async def switch(self, desired: Desired, target: str) -> None:
+    async def has_copy(self, file: PoolFile) -> bool:
+        """Return whether a finished copy exists: libvirt may execute a dead agent's deletion late.
+
+        Raises HypervisorUnavailable.
+        """
+        try:
+            content = await self._disks.content(file.pool, [file.name])
+        except HypervisorUnavailable:
+            raise
+        except HypervisorError as error:
+            log.warning("the copy %s cannot be checked: %s", file.name, error)
+            return False
+        return file.name in content.sizes_bytes
+
+    async def switch(self, desired: Desired, target: str, new: PoolFile) -> None:
         """Let a guest go on in the copy of its disk, which is recorded before it writes there.
 
         If libvirt does not answer, the guest stays paused: it is resumed like any guest that should
         run, after ``before_resume``.
         """
+        if not await self.has_copy(new):
+            await self.before_resume(desired)  # This ends the job.
+            return
         name, generation = desired.domain_name, desired.generation
         domain = await self._hypervisor.domain(name)
         runs = domain is not None and domain.power is ObservedPower.RUNNING

@@ -238,7 +238,9 @@ class DiskMoves:
             if runs:
                 await self._switch_running(desired, move)
             elif await following.was_switched(desired, moved) or (
-                copying is not None and copying.is_ready_offline(self._starts(desired))
+                copying is not None
+                and copying.is_ready_offline(self._starts(desired))
+                and await following.has_copy(moved.new)
             ):
                 await self._fence.record_complete_file(desired.vm_id, moved.new.name)
         if copying is not None:
@@ -281,7 +283,9 @@ class DiskMoves:
         if here is not None:
             copy = await self._disks.copy_of(desired.domain_name, desired.generation, here.target)
             if copy is not None and copy.file == move.files[-1].copy and copy.has_all:
-                await following.switch(desired, here.target)
+                await following.switch(
+                    desired, here.target, PoolFile(pool=move.pool, name=copy.file)
+                )
         # This also ends a copy to which the guest has not switched.
         await following.before_resume(desired)
 

@@ -248,6 +248,25 @@ def test_copy_that_an_earlier_agent_began_does_not_vouch_for_lower_files() -> No
     run(story)
 
 
+@pytest.mark.parametrize("is_stopped", [False, True])
+def test_disk_does_not_switch_to_a_copy_that_was_deleted(is_stopped: bool) -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench)
+        if is_stopped:
+            await it.act(VmAction.STOP)
+        asked, files = await it.ask(SHARED_POOL), it.node.state.storage.pool(SHARED_POOL)
+        await bench.until(lambda: switches_pool(it.vm), look_s=0.0002)
+        del files[it.vm.disks.move.files[-1].copy]  # as by a dead agent's late call
+
+        assert (await bench.ended(asked)).error.code == "move_interrupted"
+
+        if is_stopped:
+            await it.act(VmAction.START)
+        await it.is_in(LOCAL)
+
+    run(story)
+
+
 def is_paused(it: Scene) -> bool:
     return it.vm_id in it.node.found().paused
 
