@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from shared.derived.vm_properties import may_have_run, volume_name
 from shared.model import Power, Vm
 from shared.records.deleted import Deleted, PurgeCause
 from shared.records.history_entries import AuditRecord, Event
@@ -33,7 +34,7 @@ def kept_files_await_their_purge(before: Replay, event: SimEvent) -> Iterator[st
         is_final = before.has_earlier(event.node, ("remove", vm.id, ""))
         kept += [] if is_final or vm.status.migration else [(vm, vm.status.node or "")]
     for item, node_id in kept:
-        if _is_file_of(before, event, item, node_id):
+        if _is_file_of(before, event, item, node_id) and not _is_image_copy(before, event, item):
             yield f"{event.node} deletes {event.volume}, and nobody has purged {item.id}"
 
 
@@ -121,6 +122,13 @@ def retention_is_served(before: Replay, event: SimEvent) -> Iterator[str]:
             kept_s, keep_s = event.time_s - before.kept.since_s[entry.object], before.kept.keep_s
             if kept_s * max(RATES) < keep_s:
                 yield f"{entry.object} is purged after {kept_s:.0f} s of {keep_s} s"
+
+
+def _is_image_copy(replay: Replay, erased: Erased, item: Vm | Volume) -> bool:
+    """Return whether a file only has an image's data. A deletion removes an unfinished copy."""
+    if not isinstance(item, Vm) or may_have_run(item) or replay.has_started(item.id):
+        return False
+    return any(erased.volume == volume_name(item.id, origin.disk) for origin in item.origins)
 
 
 def _is_file_of(replay: Replay, erased: Erased, item: Vm | Volume, node_id: str) -> bool:

@@ -229,7 +229,7 @@ def deletions_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[
 def _had_disks(replay: Replay, vm: Vm) -> bool:
     """A migration defines the domain of a VM that has never started, and creates no disks."""
     if vm.id in replay.presumed_run:
-        return any(vm_id == vm.id for vm_id, _ in replay.started)
+        return replay.has_started(vm.id)
     return may_have_run(vm)
 
 
@@ -355,7 +355,10 @@ def _settled_vm(vm: Vm, replay: Replay, found: dict[str, Found]) -> Iterator[str
     elif node is not None and node.is_gone:
         yield from _waits_for_its_node(vm, replay.nodes[node_id or ""])
     elif running is None:
-        yield f"{vm.name} is wanted {vm.spec.power.value} and does not run"
+        # Its first start was cut off, so only a person can say that its TPM had no secrets.
+        lacks_tpm = vm.status.fault is not None and vm.status.fault.code == "tpm_state_missing"
+        if not lacks_tpm or replay.has_started(vm.id):
+            yield f"{vm.name} is wanted {vm.spec.power.value} and does not run"
     elif running != attempt_generation(vm):
         yield f"{vm.name} runs as generation {running}, recorded is {attempt_generation(vm)}"
     elif node is not None and (vm.spec.power is Power.PAUSED) != (vm.id in node.paused):

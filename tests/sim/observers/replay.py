@@ -248,6 +248,10 @@ class Replay:
         """Return a VM's record from before a restore, while a node may still follow that."""
         return None if self._has_reported(node_name) else self.decisions.lost.get(vm_id)
 
+    def has_started(self, vm_id: str) -> bool:
+        """Return whether a guest of a VM has ever started, whatever its record says."""
+        return any(started == vm_id for started, _ in self.started)
+
     def _has_reported(self, node_name: str) -> bool:
         return any(n.name == node_name and n.recovery.told for n in self.nodes.values())
 

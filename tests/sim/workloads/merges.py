@@ -83,10 +83,11 @@ class Merges:
                     yield from map(HelperOutlives, self._leaves_helper(node, vm))
 
     def _leaves_helper(self, node: SimNode, vm: Vm) -> Iterator[str]:
-        records = self._replay.nodes.values()
-        if any(record.name == node.node_name and record.is_off for record in records):
-            return  # a person has confirmed it off by mistake
-        for other in self._cluster.nodes.values():
+        # A person has confirmed these off, by mistake if anything runs there.
+        off = {record.name for record in self._replay.nodes.values() if record.is_off}
+        if node.node_name in off:
+            return
+        for other in (each for each in self._cluster.nodes.values() if each.node_name not in off):
             if other is not node and _is_active(other, vm) and not _is_active(node, vm):
                 yield f"{vm.name} runs on {other.name}, beside its helper on {node.name}"
         domain, attempt = node.state.domains.get(vm.domain_name), vm.status.attempt

@@ -245,7 +245,7 @@ class Routers:
             patch = RouterPatch(gateway=node.name)
             await self._administrator.change(routers.change_router, router.id, patch)
         # The machine returns with its disks, on which standby copies would be strays.
-        if all(self._replay.names[s.node] != node.name for s in self._replay.series.values()):
+        if all(self._replay.names.get(s.node) != node.name for s in self._replay.series.values()):
             await self._administrator.change(remove_node, node.name)
             await self._readmit(node)
 
