@@ -118,14 +118,19 @@ class Users:
     def _floor(self, vm: VmView) -> Floor:
         return self._ledger.guest(vm.id).floor_at(time.time())
 
-    def _await_write(self, vm_id: str) -> None:
-        """Wait for the guest. If it stays silent, the end of the round finds out why."""
+    def _await_write(self, vm_id: str) -> bool:
+        """Return whether the guest writes. If not, the end of the round finds out why."""
         since = time.time() + SLACK_S
         while time.time() < since + BOOT_LIMIT_S:
             if self._ledger.guest(vm_id).wrote_at > since:
-                self._ledger.runs_again(vm_id)
-                return
+                return True
             self._cell.history.sleep(0.5)
+        return False
+
+    def _await_restart(self, vm_id: str) -> None:
+        """Only for a VM that no other user can choose, since this ends their permissions too."""
+        if self._await_write(vm_id):
+            self._ledger.runs_again(vm_id)
 
     @contextlib.contextmanager
     def _stopped(self, vm: VmView, rewinds: Floor = ()) -> Iterator[None]:
@@ -136,7 +141,7 @@ class Users:
         finally:
             if self._api.vms.get(vm.id, latest=True).spec.power != "running":
                 self._api.vms.start(vm.id, **WAIT)
-        self._await_write(vm.id)
+        self._await_restart(vm.id)
 
     @contextlib.contextmanager
     def _new_vm(self, floor: Floor = ()) -> Iterator[str]:
@@ -247,7 +252,7 @@ class Users:
         self._cell.history.note(f"{deleted.name} is undeleted")
         self._cell.kept.add(deleted.id)
         self._api.vms.start(deleted.id, wait=False)
-        self._await_write(deleted.id)
+        self._await_restart(deleted.id)
         self._cell.deleted.discard(deleted.id)
 
     def switch_standby(self, vm: VmView, rng: random.Random) -> None:
