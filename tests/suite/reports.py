@@ -122,6 +122,7 @@ class ReportReader:
     def read_new(self) -> list[Report]:
         with self._path.open("rb") as file:
             file.seek(self._offset)
-            lines = [line for line in file if line.endswith(b"\n")]
-        self._offset += sum(map(len, lines))
+            # In one piece: read line by line, one that is being written would come as two.
+            *lines, _ = file.read().split(b"\n")
+        self._offset += sum(len(line) + 1 for line in lines)
         return [msgspec.json.decode(line, type=Report) for line in lines]
