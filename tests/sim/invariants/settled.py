@@ -29,6 +29,7 @@ from shared.derived.vm_properties import (
     switches_pool,
     with_next_settings,
 )
+from shared.journals.clones import CloneJournal
 from shared.journals.migration import DrainJournal
 from shared.model import Node, NodeState, Operation, Power, Vm
 from shared.parts.cloud_instance import InstanceState
@@ -63,6 +64,13 @@ def everything_settles(replay: Replay, nodes: Iterable[Found]) -> Iterator[str]:
     waiting = {vm.id for vm in replay.vms.values() if _waits_for_newest_data(vm, replay, gone)}
     switching = {vm.id for vm in replay.vms.values() if _switches_on_lost_node(vm, replay, gone)}
     waiting |= switching
+    # Until their deadline, clones queue behind whatever holds their original.
+    queued = {
+        operation.target
+        for operation in replay.operations.values()
+        if isinstance(operation.saga, CloneJournal) and operation.saga.original in waiting
+    }
+    waiting |= queued
     for operation in replay.operations.values():
         if operation.target in waiting or _waits_for_lost_node(operation, replay, gone):
             continue
@@ -77,7 +85,7 @@ def everything_settles(replay: Replay, nodes: Iterable[Found]) -> Iterator[str]:
         elif node.state is not NodeState.READY:
             yield f"{node.name} is {node.state.value}"
     for vm in replay.vms.values():
-        if vm.status.backup is not None and vm.id not in switching:
+        if vm.status.backup is not None and vm.id not in switching | queued:
             yield f"{vm.id} is still claimed by {vm.status.backup.operation}"
         if vm.id not in waiting and _keeps_temporary_snapshot(vm, replay, gone):
             yield f"{vm.id} still has the temporary snapshot of a clone"
