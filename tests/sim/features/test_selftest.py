@@ -52,6 +52,7 @@ class Scene(Bench):
     async def finish(self, run: OperationView) -> SelftestView:
         """Return the report, and assert that the test has left no VM, image or file."""
         await self.until(lambda: run.id in self.judge.replay.finished, RUN_LIMIT_S)
+        await self.ended(run)  # The judge sees a commit before the replica applies it.
         await self.settled()
         state = self.cluster.context().state
         assert {stored.record.name for stored in state.vms.values()} <= {"web-1"}
