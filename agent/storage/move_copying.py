@@ -267,7 +267,7 @@ class MoveCopying:
 
     def _is_shallow(self) -> bool:
         """Return whether the last file's copy has a backing file."""
-        return any(each.file.below or each.file.image for each in self.plan[-1:])
+        return any(last.file.below or last.file.image for last in self.plan[-1:])
 
     def _is_busy(self) -> bool:
         return self._task is not None and not self._task.done()

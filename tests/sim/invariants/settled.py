@@ -226,7 +226,7 @@ def deletions_have_settled(replay: Replay, found: dict[str, Found]) -> Iterator[
                 lost -= {upper for f in disks.files for _, upper in mergeable_pairs(disks, f.files)}
                 # A migration whose record was lost has copied a whole chain into its top file.
                 flat = (f.files for f in disks.files if f.files[-1] not in node.over)
-                lost -= set() if disks.snapshots else {low for each in flat for low in each[:-1]}
+                lost -= set() if disks.snapshots else {low for chain in flat for low in chain[:-1]}
             if deleted.volume is not None and deleted.volume.unconfirmed_top is not None:
                 lost.discard(deleted.volume.unconfirmed_top.file)
             if lost and (deleted.vm is None or _had_disks(replay, deleted.vm)):

@@ -87,7 +87,7 @@ class Merges:
         off = {record.name for record in self._replay.nodes.values() if record.is_off}
         if node.node_name in off:
             return
-        for other in (each for each in self._cluster.nodes.values() if each.node_name not in off):
+        for other in (peer for peer in self._cluster.nodes.values() if peer.node_name not in off):
             if other is not node and _is_active(other, vm) and not _is_active(node, vm):
                 yield f"{vm.name} runs on {other.name}, beside its helper on {node.name}"
         domain, attempt = node.state.domains.get(vm.domain_name), vm.status.attempt
