@@ -43,6 +43,7 @@ class Guest:
     of a node found only this block, which a start from a standby copy may explain.
     ``doubted_last``: the guest's last block before that boot, written at ``doubted_at``.
     ``losses``: the periods whose changes its failovers have lost, as the API states them.
+    ``is_suspect``: it has complained after a migration, and only its next boot can tell why.
     """
 
     name: str
@@ -53,6 +54,7 @@ class Guest:
     is_asked: bool = False
     lost_node: bool = False
     has_panicked: bool = False
+    is_suspect: bool = False
     rewinds: Floor = ()
     doubted: Block | None = None
     doubted_last: Block = EMPTY
@@ -60,6 +62,11 @@ class Guest:
     losses: set[tuple[float, float]] = field(default_factory=set)
     trail: list[tuple[float, Floor]] = field(default_factory=lambda: [(0.0, (EMPTY,))])
     turns: list[tuple[float, tuple[str, int]]] = field(default_factory=list)
+
+    @property
+    def is_known(self) -> bool:
+        """Whether its disk is whole. Until that is known, a revert could hide a loss."""
+        return self.first_found is not None and self.doubted is None and not self.is_suspect
 
     def floor_at(self, at: float) -> Floor:
         """Return what a copy of its disk must have that was made at a time, or later."""
@@ -153,7 +160,8 @@ class Ledger:
         guest = self.guest(vm_id)
         if boot in self._parents and self.has_migrated(vm_id):
             # Its memory may be spoiled. It is silent now, and its next boot reads the disk again.
-            self._history.note(f"{guest.name} {text} after a migration")
+            guest.is_suspect = True
+            self._history.note(f"{guest.name} {text} after a migration", "complaints")
         else:
             self._fail(guest, text)
 
@@ -179,7 +187,7 @@ class Ledger:
     def _booted(self, vm_id: str, node: str, found: Block) -> None:
         guest = self.guest(vm_id)
         self._history.note(f"{guest.name} has booted on {node}, at block {found.number}", "boots")
-        has_panicked, guest.has_panicked = guest.has_panicked, False
+        has_panicked, guest.has_panicked, guest.is_suspect = guest.has_panicked, False, False
         if guest.first_found is None:
             guest.first_found = found
             return

@@ -100,17 +100,13 @@ class Users:
     def _some_vm(self, rng: random.Random) -> Iterator[VmView]:
         vms = sorted(self._ordinary(), key=lambda vm: vm.name)
         with self._lock:
-            free = [vm for vm in vms if vm.id not in self._busy and self._is_known(vm)]
-            vm = _one(rng, free)
+            free = [vm for vm in vms if vm.id not in self._busy]
+            vm = _one(rng, [vm for vm in free if self._ledger.guest(vm.id).is_known])
             self._busy.add(vm.id)
         try:
             yield vm
         finally:
             self._busy.remove(vm.id)
-
-    def _is_known(self, vm: VmView) -> bool:
-        known = self._ledger.guest(vm.id)
-        return known.first_found is not None and known.doubted is None
 
     def _ordinary(self) -> list[VmView]:
         return [vm for vm in self._cell.vms() if not (vm.vm_group or vm.id in self._cell.deleted)]

@@ -173,6 +173,17 @@ def test_only_a_new_boot_of_a_migrated_guest_proves_a_loss(story, boot, fails):
     assert bool(story.history.failure) == fails
 
 
+def test_users_leave_a_guest_alone_from_its_complaint_to_its_next_boot(story):
+    story.has_migrated = True
+    assert story.guest.is_known
+
+    story.ledger.complained(VM, 1, "lacks 1 blocks")
+    assert not story.guest.is_known
+
+    story.boot(Block(1, 10))
+    assert story.guest.is_known
+
+
 @pytest.mark.parametrize(("port", "fails"), [(OPEN_PORT, False), (CLOSED_PORT, True)])
 def test_a_closed_port_must_stay_silent(story, port, fails):
     story.ledger.heard(VM, port, 11)
