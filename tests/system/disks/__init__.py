@@ -1,0 +1,1 @@
+"""Tests disks, their snapshots and their pools on real nodes."""
