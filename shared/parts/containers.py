@@ -19,7 +19,8 @@ from shared.text.units import KIB, MIB
 KERNEL, INITRD = "container-kernel", "container-initrd"
 # With the same kernel, it makes the helper that reads files from backups.
 HELPER_INITRD, HELPER_MEMORY_MIB = "container-files-initrd", 384
-CMDLINE = "console=ttyS0 quiet cryptomgr.notests"
+# On a busy node, an emulated guest fails the check of its timer, and panics. KVM guests skip it.
+CMDLINE = "console=ttyS0 quiet cryptomgr.notests no_timer_check"
 # The kernel and the init need about half of it.
 MEMORY_MIB_MIN = 128
 # Stands for an environment value in records and answers; in a request it keeps the present one.

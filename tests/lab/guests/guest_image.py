@@ -31,8 +31,9 @@ from tests.machine_cache import cached
 
 KERNEL_NAME = "tiny-kernel"
 INITRD_NAME = "tiny-initrd"
-# For its kernel: without messages and self-tests it boots in four fifths of the time.
-QUICK_BOOT = "console=ttyS0 quiet cryptomgr.notests"
+# For its kernel: without messages and self-tests it boots in four fifths of the time. On a
+# busy machine, an emulated guest fails the check of its timer, and panics.
+QUICK_BOOT = "console=ttyS0 quiet cryptomgr.notests no_timer_check"
 
 _KERNEL_METAPACKAGE = "linux-image-cloud-amd64"
 _TOOL_PACKAGES = ("busybox-static", "cpio")
