@@ -80,7 +80,7 @@ from tests.sim.workloads.teams import Teams, recounts
 from tests.sim.workloads.tpms import Tpms
 from tests.sim.workloads.undeletes import Undeletes
 from tests.sim.workloads.upgrade import EVERY, Upgrade, first_level
-from tests.sim.workloads.virtual_ips import share_addresses
+from tests.sim.workloads.virtual_ips import delete_unplaced_vms, share_addresses
 from tests.sim.workloads.vms import START_ORDER, Workload
 from tests.sim.workloads.webhooks import Webhooks
 
@@ -498,6 +498,7 @@ class Run:
             if self._automation is not None:
                 await self._automation.help_waiting_vms()
             await workload.delete_what_does_not_fit()
+            await delete_unplaced_vms(cluster, self._judge.replay)
             if self._tpms is not None:
                 await self._tpms.reset_missing_states()
             if self._imports is not None:

@@ -16,7 +16,7 @@ from controlplane.services.identity.tenants import NewTenant, create_tenant
 from controlplane.services.resources.networks import NETWORKS
 from controlplane.services.schemas.networks import NewNetwork
 from shared.derived.states import VmAction
-from shared.derived.vm_properties import is_deleted
+from shared.derived.vm_properties import PLACED, condition, is_deleted
 from shared.model import DEFAULT_TENANT, BootSpec, DiskSpec, NicSpec, Power, VmSpec
 from shared.records.identity import Tenant
 from tests.sim.cluster import SimCluster
@@ -28,6 +28,7 @@ NETWORK = NewNetwork(name="virtual", bridge="br0", subnet="10.48.0.0/27")
 TENANT = NewTenant(name="virtual")
 # Among the lowest, so that new VMs would get them as their own addresses.
 ADDRESSES = ("10.48.0.3", "10.48.0.5", "10.48.0.6", "10.48.0.7")
+NAMES = ("lb-1", "lb-2")
 PAUSE_S = (0.0, 12.0)
 CRASH_SHARE = 0.2
 DOWN_S = (0.0, 15.0)
@@ -65,11 +66,20 @@ async def share_addresses(
             tasks.create_task(user(tenant, str(index)).work(now_s + duration_s))
 
 
+async def delete_unplaced_vms(cluster: SimCluster, replay: Replay) -> None:
+    """Give up the second tenant's VMs that no node can run, as the workload does in ``default``."""
+    for vm in [vm for vm in replay.vms.values() if vm.name in NAMES]:
+        placed = condition(vm, PLACED)
+        if placed and not placed.status and not vm.deleting and vm.tenant != DEFAULT_TENANT:
+            part = f"virtual-end-{asyncio.get_running_loop().time():.0f}-{vm.id}"
+            await Operator(cluster, replay, random.Random(part), vm.tenant, part).delete(vm.id)
+
+
 class _User(Operator):
     async def work(self, end_s: float) -> None:
         while asyncio.get_running_loop().time() < end_s:
             await asyncio.sleep(self._rng.uniform(*PAUSE_S))
-            await self._act(self._rng.choice(("lb-1", "lb-2")), self._rng.random())
+            await self._act(self._rng.choice(NAMES), self._rng.random())
 
     async def _act(self, name: str, draw: float) -> None:
         vms = (vm for vm in self._replay.vms.values() if vm.tenant == self.tenant)
