@@ -75,10 +75,10 @@ def has_later_nics(transaction: Transaction, vm: Vm, copy: RecordCopy) -> bool:
         return attempt_generation(vm) < attempt_generation(newer)
     if has_open_attempt(vm):
         return not has_open_attempt(newer) or is_changed_since(vm, newer)
-    return _continues_backup(transaction.cluster(), copy)
+    return continues_backup(transaction.cluster(), copy)
 
 
-def _continues_backup(cluster: Cluster | None, copy: RecordCopy) -> bool:
+def continues_backup(cluster: Cluster | None, copy: RecordCopy) -> bool:
     """Return whether a copy is from between the backup and this restore, and knows all of it."""
     if cluster is None or (restored := cluster.restored) is None or restored.as_of is None:
         return False

@@ -18,7 +18,7 @@ from controlplane.commands.cluster.found_deletions import newest_copy
 from controlplane.commands.cluster.found_filters import has_unfiltered_nic
 from controlplane.commands.cluster.found_snapshots import is_newer
 from controlplane.commands.cluster.found_update import RecordFoundUpdate
-from controlplane.commands.cluster.found_volumes import added_volume_ids
+from controlplane.commands.cluster.found_volumes import added_volume_ids, unused_volume_ids
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import (
     EndRecovery,
@@ -284,6 +284,7 @@ class Recover:
             not (is_stopped(found) or found.sighting.is_changed)
             and found.generation == attempt_generation(vm)
             and not added_volume_ids(vm, found.sighting.disks)
+            and not unused_volume_ids(vm, found.sighting.disks)
             for found in seen
         )
         if is_same_guest and not (has_unfiltered_nic(vm) or vm.disks.snapshots):

@@ -216,6 +216,35 @@ def test_a_newer_volume_stays_attached_in_any_recorded_pool(is_stopped: bool, po
     run(story, nodes=2)
 
 
+@pytest.mark.parametrize("then", ["runs", "stopped", "migrated", "volume deleted"])
+def test_a_detached_volume_stays_detached(then: str) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin()
+        await attach_new_volume(bench, "data")
+        write(bench.node, bench.vm, {1: 11})
+        backup, context, home = await Disaster(bench).back_up(), bench.cluster.context, bench.node
+        await bench.succeeds(detach_volume(context(), ADMIN, "data"))
+        if then == "stopped":
+            await do(bench, act_on_vm, VmAction.STOP)
+        elif then == "migrated":
+            await bench.succeeds(bench.migrate())
+        elif then == "volume deleted":
+            await delete_item(context(), ADMIN, VOLUMES, "data")
+        await asyncio.sleep(5)
+
+        await restore(bench, backup)
+        await do(bench, act_on_vm, VmAction.STOP)
+        await do(bench, act_on_vm, VmAction.START)
+        assert [disk.name for disk in bench.vm.spec.disks] == ["root"]
+        if bench.node is not home:
+            await bench.succeeds(bench.migrate())
+        if then != "volume deleted":
+            await bench.succeeds(attach_volume(context(), ADMIN, "data", AttachOrder(vm=NAME)))
+            assert contents(bench.node, bench.vm)["data"] == {1: 11}
+
+    run(story, nodes=2)
+
+
 def test_a_volume_is_listed_on_the_node_that_its_vm_has_left() -> None:
     async def story(bench: StandbyBench) -> None:
         await bench.begin()

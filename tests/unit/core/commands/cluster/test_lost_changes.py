@@ -116,6 +116,41 @@ def test_a_newer_volume_is_kept_or_holds_a_stopped_vm(
     check_hold(found, "volume 'data'" if is_held and not runs else "")
 
 
+@pytest.mark.parametrize(
+    ("guest", "doubt", "is_detached"),
+    [
+        ("stopped", "", True),
+        ("lacks it", "", True),
+        ("uses it", "", False),
+        ("unreadable", "", False),
+        ("lacks it", "the copy has it", False),
+        ("stopped", "the copy has it", False),
+        ("stopped", "older copy", False),
+        ("stopped", "changing", False),
+    ],
+)
+def test_a_volume_that_was_detached_since_stays_detached(
+    guest: str, doubt: str, is_detached: bool
+) -> None:
+    story = Story()
+    attached, vm = story.with_volume("default"), story.vm(story.vm_id)
+    (volume,) = attached.volumes
+    files = (f"{volume.id}.qcow2",)
+    vm = replace(vm, spec=attached.vm.spec, disks=replace(vm.disks, files=attached.vm.disks.files))
+    before = DisksBefore(disks=vm.spec.disks, state=vm.disks) if doubt == "changing" else None
+    story.put(volume)
+    story.put(replace(vm, disks_before=before))
+    copies = {"the copy has it": attached, "older copy": replace(story.copy, as_of=(1, 100))}
+    used = {"lacks it": [(story.root,)], "uses it": [(story.root,), files], "unreadable": [()]}
+
+    found = story.settled(copies.get(doubt, story.copy), *used.get(guest, ()))
+
+    known = story.state.find(Volume, volume.id)
+    assert (found.spec.disks == (ROOT,), known.vm is None) == (is_detached,) * 2
+    assert (known.updated_at, found.disks.discarded) == (volume.updated_at, ())
+    assert not is_detached or (known.files, known.node) == (files, vm.status.node)
+
+
 @pytest.mark.parametrize("bridge", ["", "br0"], ids=["known network", "newer network"])
 @pytest.mark.parametrize(
     ("as_of", "earlier_backup_at", "is_newer"),
