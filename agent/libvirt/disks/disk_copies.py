@@ -64,13 +64,11 @@ def begin(
     """Copy a disk into an empty qcow2 file of exactly its size. Raises CopyNeedsStop."""
     flags = INTO_EXISTING | (libvirt.VIR_DOMAIN_BLOCK_COPY_SHALLOW if mode.shallow else 0)
     disk = copy.apply(etree.Element("disk"))
-    driver = etree.SubElement(disk, "driver", type="qcow2")
+    # libvirt takes `discard` from the original. A guest's discard cannot meet the job's write
+    # in one cluster of the copy, which would corrupt it: the job orders overlapping requests.
+    etree.SubElement(disk, "driver", type="qcow2")
     if mode.synchronous:
         flags |= libvirt.VIR_DOMAIN_BLOCK_COPY_SYNCHRONOUS_WRITES
-    else:
-        # Not with synchronous writes: a discard by the guest could race with a discard by the job,
-        # and corrupt the file.
-        driver.set("discard", "unmap")
     xml = etree.tostring(disk, encoding="unicode")
 
     def is_fully_allocated() -> bool:

@@ -145,7 +145,9 @@ class LibvirtRestores:
         else:
             format, found = "raw", DiskSource("", (source,))
         disk = found.apply(etree.Element("disk", device="disk"))
-        etree.SubElement(disk, "driver", name="qemu", type=format)
+        # libvirt opens the copy with this disk's `discard`. Without it, QEMU copies the holes too,
+        # and counts them against a bandwidth limit.
+        etree.SubElement(disk, "driver", name="qemu", type=format, discard="unmap")
         etree.SubElement(disk, "target", dev=HELPER_TARGET, bus="virtio")
         etree.SubElement(disk, "readonly")
         return disk
