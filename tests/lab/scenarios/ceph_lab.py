@@ -28,13 +28,13 @@ COMPARED_MIB = 6
 
 
 class CephLab(CliCluster):
-    """``image_checksum`` is the ``checksum`` of a new VM from any of its images."""
+    """A new VM from any of its images has this ``content``, and so this ``image_checksum``."""
 
     def __init__(self, lab: Lab, ceph: Ceph, scratch: Path) -> None:
         super().__init__(lab)
         self.ceph = ceph
-        self._content = os.urandom(USED_MIB * MIB)
-        compared = self._content[: COMPARED_MIB * MIB]
+        self.content = os.urandom(USED_MIB * MIB)
+        compared = self.content[: COMPARED_MIB * MIB]
         self.image_checksum = hashlib.md5(compared, usedforsecurity=False).hexdigest()
         self.scratch = scratch
 
@@ -66,7 +66,7 @@ class CephLab(CliCluster):
 
     def add_image(self, name: str) -> None:
         file = self.scratch / name
-        file.write_bytes(bytes(FIRST_MIB * MIB) + self._content)
+        file.write_bytes(bytes(FIRST_MIB * MIB) + self.content)
         self.api.add_image(name, file)
 
     def create_vm(
