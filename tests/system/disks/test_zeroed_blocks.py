@@ -57,7 +57,7 @@ class Disk:
             self._content[offset : offset + size] = bytes([byte]) * size
 
     def check(self, vm: str = "db") -> None:
-        assert self.cluster.checksum(vm) == hashlib.md5(self._content).hexdigest()  # noqa: S324
+        assert self.cluster.checksum(vm) == hashlib.md5(self._content).hexdigest()
 
     def vm(self, *commands: str) -> None:
         for command in commands:
