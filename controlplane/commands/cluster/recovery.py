@@ -20,6 +20,7 @@ from controlplane.commands.cluster.found_firmware import (
 )
 from controlplane.commands.cluster.found_moves import with_found_move
 from controlplane.commands.cluster.found_nics import keep_added_nics
+from controlplane.commands.cluster.found_removals import without_removed_disks
 from controlplane.commands.cluster.found_settings import with_copied_image, with_settings_of_guest
 from controlplane.commands.cluster.found_snapshots import (
     is_newer,
@@ -27,7 +28,7 @@ from controlplane.commands.cluster.found_snapshots import (
     with_copied_snapshots,
 )
 from controlplane.commands.cluster.found_stopped_disks import with_copied_disks
-from controlplane.commands.cluster.found_volumes import take_used_volumes, without_detached_volumes
+from controlplane.commands.cluster.found_volumes import take_used_volumes
 from controlplane.commands.cluster.lost_changes import (
     with_hold_for_lost_changes,
     without_hold_for_lost_changes,
@@ -230,7 +231,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         is_rewound = False
         if self.copy is not None:
             before = vm.disks.rewound
-            vm = without_detached_volumes(transaction, vm, self.copy)
+            vm = without_removed_disks(transaction, vm, self.copy)
             vm = with_copied_disks(transaction, vm, self.copy, transaction.node(place.seen.node_id))
             is_rewound = vm.disks.rewound > before
             vm = with_copied_image(transaction, vm, self.copy, place.seen.node_name, self.by)
@@ -272,7 +273,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             found = without_doubtful_snapshots(transaction, vm, backing_files(chains))
             found = follow_guest(transaction, found, chains)
         if self.copy is not None:
-            found = without_detached_volumes(transaction, found, self.copy, chains)
+            found = without_removed_disks(transaction, found, self.copy, chains)
         if place.seen.generation != attempt_generation(vm):  # Only a start changes the image.
             found = with_settings_of_guest(transaction, vm, found, self.copy, self.by)
         vm = within_maxima(with_found_size(found, place.seen.sighting.size))

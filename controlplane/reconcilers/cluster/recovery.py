@@ -16,9 +16,10 @@ from collections.abc import Callable, Iterable, Mapping
 from controlplane.cluster_backup.record_copies import copy_query, open_copy
 from controlplane.commands.cluster.found_deletions import newest_copy
 from controlplane.commands.cluster.found_filters import has_unfiltered_nic
+from controlplane.commands.cluster.found_removals import unused_disks
 from controlplane.commands.cluster.found_snapshots import is_newer
 from controlplane.commands.cluster.found_update import RecordFoundUpdate
-from controlplane.commands.cluster.found_volumes import added_volume_ids, unused_volume_ids
+from controlplane.commands.cluster.found_volumes import added_volume_ids
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import (
     EndRecovery,
@@ -264,8 +265,8 @@ class Recover:
         """Return the newest record copy of a restored VM that may know more than its domain.
 
         That is a change of its running guest, a NIC's first security group, a snapshot's deletion,
-        the settings of a container's new image, the TPM state of a stopped VM that was moving, or a
-        deletion or an undelete.
+        a disk's removal, the settings of a container's new image, the TPM state of a stopped VM
+        that was moving, or a deletion or an undelete.
 
         Raises NodeUnreachable, Overloaded.
         """
@@ -284,7 +285,7 @@ class Recover:
             not (is_stopped(found) or found.sighting.is_changed)
             and found.generation == attempt_generation(vm)
             and not added_volume_ids(vm, found.sighting.disks)
-            and not unused_volume_ids(vm, found.sighting.disks)
+            and not unused_disks(vm, found.sighting.disks)
             for found in seen
         )
         if is_same_guest and not (has_unfiltered_nic(vm) or vm.disks.snapshots):

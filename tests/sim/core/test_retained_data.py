@@ -21,7 +21,7 @@ from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import GrowOrder, MigrateOrder, NewSnapshot
 from controlplane.services.schemas.restore_review import RestoreConfirmation
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
-from controlplane.services.vm.disks import grow_disk, revert_vm, take_snapshot
+from controlplane.services.vm.disks import grow_disk, remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.displaced import LocateOrder, locate_vm
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm
@@ -35,7 +35,7 @@ from controlplane.services.vm.volumes import (
 )
 from shared.derived.states import VmAction
 from shared.errors import NotFound, StateConflict
-from shared.model import OperationState
+from shared.model import DiskSpec, OperationState
 from tests.sim.bench import ADMIN
 from tests.sim.components.node import SHARED_POOL
 from tests.sim.disaster import Disaster
@@ -241,6 +241,25 @@ def test_a_detached_volume_stays_detached(then: str) -> None:
         if then != "volume deleted":
             await bench.succeeds(attach_volume(context(), ADMIN, "data", AttachOrder(vm=NAME)))
             assert contents(bench.node, bench.vm)["data"] == {1: 11}
+
+    run(story, nodes=2)
+
+
+@pytest.mark.parametrize("is_started", [False, True], ids=["stopped", "running"])
+def test_a_removed_disk_stays_removed(is_started: bool) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(tuple(DiskSpec(name=name, size_gib=1) for name in ("root", "data")))
+        backup = await Disaster(bench).back_up()
+        await do(bench, act_on_vm, VmAction.STOP)
+        await do(bench, remove_disk, "data")
+        if is_started:
+            await do(bench, act_on_vm, VmAction.START)
+        await asyncio.sleep(5)
+
+        await restore(bench, backup)
+        await do(bench, act_on_vm, VmAction.STOP)
+        await do(bench, act_on_vm, VmAction.START)
+        assert [disk.name for disk in bench.vm.spec.disks] == ["root"]
 
     run(story, nodes=2)
 

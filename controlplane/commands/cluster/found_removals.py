@@ -1,0 +1,54 @@
+"""Drops a restored VM's disks that were detached or removed since the backup, by its record copy.
+
+Their files may be deleted by now, or on another node, and the VM's next start would fail. No file
+is discarded.
+"""
+
+from __future__ import annotations
+
+from msgspec.structs import replace
+
+from controlplane.commands.cluster.found_nics import continues_backup
+from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.deleted.freed_volumes import free_volumes
+from controlplane.commands.transaction import Transaction
+from controlplane.commands.vm.disks import without_disk
+from controlplane.commands.vm.found_disks import Found
+from shared.derived.vm_properties import disk_of_file, first_file, present_origins
+from shared.model import DiskSpec, Vm
+from shared.records.volumes import Volume
+
+
+def unused_disks(vm: Vm, guest: Found) -> tuple[DiskSpec, ...]:
+    """Return the disks of a record that its running guest is known not to use."""
+    if not guest or not all(guest):
+        return ()
+    used = {disk_of_file(files[-1]) for files in guest}
+    # An adopted disk's files have names of their own.
+    disks = (disk for disk in vm.spec.disks if disk.volume or vm.adoption is None)
+    return tuple(disk for disk in disks if disk_of_file(first_file(vm.id, disk)) not in used)
+
+
+def without_removed_disks(
+    transaction: Transaction, vm: Vm, copy: RecordCopy, guest: Found | None = None
+) -> Vm:
+    """Return a VM without the disks that its copy lacks, and its ``guest`` too, if that runs."""
+    is_changing = vm.disks_before or vm.disks.lazy or vm.disks.move or vm.disks.pivot
+    if is_changing or not continues_backup(transaction.cluster(), copy):
+        return vm
+    copied = {disk.volume or disk.name for disk in copy.vm.spec.disks}
+    in_snapshots = {chain.disk for snapshot in vm.disks.snapshots for chain in snapshot.files}
+    for disk in vm.spec.disks if guest is None else unused_disks(vm, guest):
+        if (disk.volume or disk.name) not in copied and disk.name not in in_snapshots:
+            vm = _without(transaction, vm, disk)
+    return vm
+
+
+def _without(transaction: Transaction, vm: Vm, disk: DiskSpec) -> Vm:
+    left = without_disk(vm, disk.name)
+    if (known := transaction.find(Volume, disk.volume or "")) is not None:
+        free_volumes(transaction, vm, retained=left.spec.disks)
+        # The copy of a VM that has got it since must still count as newer.
+        freed = transaction.resource(Volume, known.id)
+        transaction.put(replace(freed, updated_at=known.updated_at))
+    return replace(left, origins=present_origins(left))
