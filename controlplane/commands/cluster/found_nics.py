@@ -8,7 +8,7 @@ from __future__ import annotations
 from msgspec.structs import replace
 
 from controlplane.commands.cluster.found_changes import is_changed_since
-from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.cluster.record_copy import RecordCopy, continues_backup
 from controlplane.commands.network.virtual_ips import with_ports
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
@@ -17,7 +17,6 @@ from shared.derived.live_changes import has_open_attempt
 from shared.derived.vm_properties import attempt_generation, ports_of
 from shared.model import Vm
 from shared.parts.restores import UnrecordedVm
-from shared.records.cluster import Cluster
 
 
 def keep_added_nics(
@@ -76,15 +75,6 @@ def has_later_nics(transaction: Transaction, vm: Vm, copy: RecordCopy) -> bool:
     if has_open_attempt(vm):
         return not has_open_attempt(newer) or is_changed_since(vm, newer)
     return continues_backup(transaction.cluster(), copy)
-
-
-def continues_backup(cluster: Cluster | None, copy: RecordCopy) -> bool:
-    """Return whether a copy is from between the backup and this restore, and knows all of it."""
-    if cluster is None or (restored := cluster.restored) is None or restored.as_of is None:
-        return False
-    # A leader that was restored from an older backup has written copies of outdated records.
-    is_outdated = any(backup_at < restored.backup_at < at for backup_at, at in copy.gaps)
-    return restored.as_of < copy.as_of < (cluster.epoch, 0) and not is_outdated
 
 
 def _with_copied_virtual_ips(transaction: Transaction, vm: Vm, newer: Vm, by: Author) -> Vm:

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.found_nics import continues_backup
-from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.cluster.record_copy import RecordCopy, continues_backup
 from controlplane.commands.deleted.freed_volumes import free_volumes
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.disks import without_disk

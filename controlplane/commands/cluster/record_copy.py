@@ -24,6 +24,7 @@ from shared.derived.vm_properties import (
 from shared.model import AttemptState, Node, ObservedPower, Vm
 from shared.parts.restores import UnrecordedVm
 from shared.records.cloud_init import SealedSeed
+from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted, KeptImage
 from shared.records.images import Image
 from shared.records.network.security_groups import SecurityGroup
@@ -101,6 +102,15 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
         member=member and member.lasting,
         series=series,
     )
+
+
+def continues_backup(cluster: Cluster | None, copy: RecordCopy) -> bool:
+    """Return whether a copy is from between the backup and this restore, and knows all of it."""
+    if cluster is None or (restored := cluster.restored) is None or restored.as_of is None:
+        return False
+    # A leader that was restored from an older backup has written copies of outdated records.
+    is_outdated = any(backup_at < restored.backup_at < at for backup_at, at in copy.gaps)
+    return restored.as_of < copy.as_of < (cluster.epoch, 0) and not is_outdated
 
 
 def _image(state: ClusterState, image_id: str) -> Image | None:
