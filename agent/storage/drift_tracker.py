@@ -168,7 +168,8 @@ class DriftTracker:
                 "VM would start with, and is not in its record. After a restore of the cluster it "
                 "has the guest's latest data: merge it into its backing file (qemu-img commit). If "
                 "another tool merged it already (event vm.files_merged_outside), it is too old: "
-                "do not merge it. Then move it away, and start the VM"
+                "do not merge it. Then move it away, and start the VM. For a detached volume, "
+                "novacron volume recover records such a file instead"
             )
 
     async def check_move(self, desired: Desired) -> tuple[FieldError, ...]:

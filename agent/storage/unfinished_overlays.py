@@ -44,7 +44,8 @@ def lost_top(disk: WantedDisk) -> DiskMissing:
     return DiskMissing(
         f"pool {disk.pool!r} lacks {disk.files[-1]!r}, the file with the newest data of disk "
         f"{disk.name!r}, and NovaCron does not replace it with an empty one: have an administrator "
-        f"mount the pool's file system, put the file back, or restore a backup{older}"
+        f"mount the pool's file system, put the file back, or restore a backup{older}. After a "
+        "restore of the cluster, see docs/disaster-recovery.md#vms-that-need-attention first"
     )
 
 

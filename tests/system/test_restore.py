@@ -22,7 +22,7 @@ from tests.lab.scenarios.migration_cell import MigrationCell, complaints, speaki
 pytestmark = pytest.mark.lab
 
 COMMAND_LIMIT_S = 60.0
-VMS = {"moves": "default", "stays": "shared", "goes": "default"}
+VMS = {"moves": "shared", "stays": "shared", "goes": "default"}
 
 
 @pytest.fixture(scope="module")
@@ -38,6 +38,7 @@ def test_guests_run_on_through_a_loss_of_etcd_and_win_over_the_backup(
     cell.create(*(speaking_vm(name, pool=pool) for name, pool in VMS.items()))
     backup = tmp_path / "cell.backup"
     novacron(cell, "cluster", "backup", str(backup))
+    novacron(cell, "vm", "move-disk", "moves", "data", "--pool", "default")
     moved(cell)
     assert trial.api.wait(trial.api.delete_vm("goes", purge=True)).state == "succeeded"
     cell.create(speaking_vm("new", pool="default"))
@@ -68,6 +69,7 @@ def test_guests_run_on_through_a_loss_of_etcd_and_win_over_the_backup(
     found = {vm.name: (vm.status.phase, node_of(vm)) for vm in trial.api.vms()}
     assert found.keys() == VMS.keys()
     assert found["moves"] == ("Running", node_of(guests[0]))
+    assert trial.api.vm("moves").spec.disks[0].pool == "default"
     assert found["stays"] == ("Running", node_of(guests[1]))
     assert found["goes"][0] == "Stopped"
     # What was restored is as good as new.

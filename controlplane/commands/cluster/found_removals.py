@@ -35,19 +35,45 @@ def without_removed_disks(
     is_changing = vm.disks_before or vm.disks.lazy or vm.disks.move or vm.disks.pivot
     if is_changing or not continues_backup(transaction.cluster(), copy):
         return vm
+    doubtful = vm.spec.disks if guest is None else unused_disks(vm, guest)
+    return _without_uncopied(transaction, vm, copy, doubtful)
+
+
+def with_ended_change(transaction: Transaction, vm: Vm, copy: RecordCopy) -> Vm:
+    """Return a VM without the change that was open at the backup, and has ended by its copy.
+
+    The change may have been refused, so the caller must also take the copy's files.
+    """
+    _free_volumes(transaction, vm, vm.spec.disks)
+    sizes = {(disk.name, disk.volume): disk.size_gib for disk in copy.vm.spec.disks}
+    disks = tuple(
+        replace(disk, size_gib=sizes.get((disk.name, disk.volume), disk.size_gib))
+        for disk in vm.spec.disks
+    )
+    vm = replace(vm, spec=replace(vm.spec, disks=disks), disks_before=None)
+    vm = _without_uncopied(transaction, vm, copy, disks)  # A volume takes its pivot along.
+    state = replace(vm.disks, move=None, pivot=None)
+    return replace(vm, disks=state, origins=present_origins(vm))
+
+
+def _without_uncopied(
+    transaction: Transaction, vm: Vm, copy: RecordCopy, doubtful: tuple[DiskSpec, ...]
+) -> Vm:
     copied = {disk.volume or disk.name for disk in copy.vm.spec.disks}
     in_snapshots = {chain.disk for snapshot in vm.disks.snapshots for chain in snapshot.files}
-    for disk in vm.spec.disks if guest is None else unused_disks(vm, guest):
+    for disk in doubtful:
         if (disk.volume or disk.name) not in copied and disk.name not in in_snapshots:
-            vm = _without(transaction, vm, disk)
+            left = without_disk(vm, disk.name)
+            _free_volumes(transaction, vm, left.spec.disks)
+            vm = replace(left, origins=present_origins(left))
     return vm
 
 
-def _without(transaction: Transaction, vm: Vm, disk: DiskSpec) -> Vm:
-    left = without_disk(vm, disk.name)
-    if (known := transaction.find(Volume, disk.volume or "")) is not None:
-        free_volumes(transaction, vm, retained=left.spec.disks)
-        # The copy of a VM that has got it since must still count as newer.
-        freed = transaction.resource(Volume, known.id)
-        transaction.put(replace(freed, updated_at=known.updated_at))
-    return replace(left, origins=present_origins(left))
+def _free_volumes(transaction: Transaction, vm: Vm, retained: tuple[DiskSpec, ...]) -> None:
+    earlier = () if vm.disks_before is None else vm.disks_before.disks
+    volumes = [transaction.find(Volume, disk.volume or "") for disk in (*vm.spec.disks, *earlier)]
+    free_volumes(transaction, vm, retained)
+    # The copy of a VM that has got one since must still count as newer.
+    for known in filter(None, volumes):
+        if (freed := transaction.resource(Volume, known.id)) != known:
+            transaction.put(replace(freed, updated_at=known.updated_at))

@@ -10,6 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.found_chains import with_copied_disks
 from controlplane.commands.cluster.found_changes import with_copied_changes, within_maxima
 from controlplane.commands.cluster.found_deletions import give_up_record, is_overtaken
 from controlplane.commands.cluster.found_filters import keep_filters
@@ -27,7 +28,6 @@ from controlplane.commands.cluster.found_snapshots import (
     plain_overlays,
     with_copied_snapshots,
 )
-from controlplane.commands.cluster.found_stopped_disks import with_copied_disks
 from controlplane.commands.cluster.found_volumes import take_used_volumes
 from controlplane.commands.cluster.lost_changes import (
     with_hold_for_lost_changes,
@@ -266,6 +266,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         chains = place.seen.sighting.disks
         if self.copy is not None:
             node = transaction.node(place.seen.node_id)
+            vm = with_copied_disks(transaction, vm, self.copy, node, chains) if chains else vm
             take_used_volumes(transaction, vm, self.copy, node, chains)
         if self.copy is not None and is_newer(self.copy, vm, place.seen.node_name):
             found = follow_guest(transaction, vm, chains, plain_overlays(self.copy))

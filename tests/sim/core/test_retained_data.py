@@ -321,13 +321,15 @@ def test_a_revert_that_the_record_cannot_follow_holds_the_vm(has_run: bool) -> N
         await snapshot(bench, "first", 11)
         write(bench.node, bench.vm, {1: 22})
         backup = await Disaster(bench).back_up()
-        await do(bench, move_disk, "root", DiskMoveOrder(pool=SHARED_POOL))
         await do(bench, act_on_vm, VmAction.STOP)
         await do(bench, revert_vm, "first")
         if has_run:
             await do(bench, act_on_vm, VmAction.START)
             write(bench.node, bench.vm, {1: 33})
             await do(bench, act_on_vm, VmAction.STOP)
+        slowly = DiskMoveOrder(pool=SHARED_POOL, mib_per_s=1)
+        await move_disk(bench.cluster.context(), ADMIN, NAME, "root", slowly)
+        await asyncio.sleep(1)
 
         await restore(bench, backup)
         with pytest.raises(StateConflict, match=r"lacks a revert.* disk 'root'.* vm locate"):

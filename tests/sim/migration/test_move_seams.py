@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import asyncio
+
 import pytest
 from msgspec.structs import replace
 
@@ -250,6 +252,8 @@ def test_vm_with_a_newer_file_than_its_restored_record_and_no_domain_is_not_clon
         write(it.node, it.vm, {3: 30})
         await it.act(VmAction.STOP)
         await it.succeeds(await bench.migrate())
+        await asyncio.sleep(5)
+        it.node.record_copies.write(it.vm.id, b"damaged")  # It would name the newer file.
         await disaster.strike(backup)
         await disaster.until_recovered()
         ended = await bench.ended(await sim_clones.clone(bench))

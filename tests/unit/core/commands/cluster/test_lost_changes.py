@@ -20,6 +20,7 @@ from shared.model import (
     Vm,
 )
 from shared.parts.attachments import DiskFiles, Port
+from shared.parts.disk_moves import DiskMove, DiskPivot
 from shared.records.volumes import Volume
 from tests.worlds.commands.disks import ROOT
 from tests.worlds.core.restored_world import DOWN, EPOCH, RUNNING, RestoredWorld
@@ -70,7 +71,7 @@ def check_hold(vm: Vm, lacks: str) -> None:
     [
         ("revert", "", False),
         ("revert", "other node", True),
-        ("revert", "other pool", True),
+        ("revert", "other pool", False),
         ("revert", "changing", True),
         ("revert", "not finalized", True),
         # Its node reports the files of these.
@@ -126,7 +127,10 @@ def test_a_newer_volume_is_kept_or_holds_a_stopped_vm(
         ("lacks it", "the copy has it", False),
         ("stopped", "the copy has it", False),
         ("stopped", "older copy", False),
-        ("stopped", "changing", False),
+        ("stopped", "changing", True),
+        ("lacks it", "changing", True),
+        ("uses it", "changing", False),
+        ("stopped", "changing, and at the loss", False),
     ],
 )
 def test_a_volume_that_was_detached_since_stays_detached(
@@ -137,10 +141,12 @@ def test_a_volume_that_was_detached_since_stays_detached(
     (volume,) = attached.volumes
     files = (f"{volume.id}.qcow2",)
     vm = replace(vm, spec=attached.vm.spec, disks=replace(vm.disks, files=attached.vm.disks.files))
-    before = DisksBefore(disks=vm.spec.disks, state=vm.disks) if doubt == "changing" else None
+    before = DisksBefore(disks=vm.spec.disks, state=vm.disks) if "changing" in doubt else None
     story.put(volume)
     story.put(replace(vm, disks_before=before))
     copies = {"the copy has it": attached, "older copy": replace(story.copy, as_of=(1, 100))}
+    pending = replace(story.copy.vm, disks_before=before)
+    copies["changing, and at the loss"] = replace(story.copy, vm=pending)
     used = {"lacks it": [(story.root,)], "uses it": [(story.root,), files], "unreadable": [()]}
 
     found = story.settled(copies.get(doubt, story.copy), *used.get(guest, ()))
@@ -149,6 +155,52 @@ def test_a_volume_that_was_detached_since_stays_detached(
     assert (found.spec.disks == (ROOT,), known.vm is None) == (is_detached,) * 2
     assert (known.updated_at, found.disks.discarded) == (volume.updated_at, ())
     assert not is_detached or (known.files, known.node) == (files, vm.status.node)
+
+
+@pytest.mark.parametrize(
+    ("runs", "doubt", "is_taken"),
+    [
+        (False, "", True),
+        (True, "", True),
+        (True, "moving again", True),
+        (False, "moving again", False),
+        (True, "the guest has other files", False),
+        (True, "pivot", False),
+        (False, "older copy", False),
+        (False, "unknown key", False),
+        (False, "TPM replaced at the backup", False),
+        (False, "rolled back at the backup", False),
+        (False, "changing at the backup", True),
+    ],
+)
+def test_a_moved_disk_is_taken_from_a_copy(runs: bool, doubt: str, is_taken: bool) -> None:
+    story = Story()
+    vm, new = story.vm(story.vm_id), f"{story.vm_id}-root+4.qcow2"
+    if "at the backup" in doubt:
+        refused = vm.disks if "rolled back" in doubt else None
+        before = DisksBefore(
+            disks=(ROOT,), state=vm.disks, refused=refused, tpm_replaced="TPM" in doubt
+        )
+        story.put(replace(vm, disks_before=before))
+    disks = replace(story.copy.vm.disks, change=4, files=(DiskFiles(disk="root", files=(new,)),))
+    move = DiskMove(operation="op", disk="root", source="other", pool="next", files=(), change=5)
+    pivot = DiskPivot(disk="root", pool="other", old=new, new="next", change=5)
+    disks = {
+        "moving again": replace(disks, move=move),
+        "pivot": replace(disks, pivot=pivot),
+        "unknown key": disks.with_key("root", "key-1"),
+    }.get(doubt, disks)
+    spec = replace(vm.spec, disks=(replace(ROOT, pool="other"),))
+    copy = replace(story.copy, vm=replace(story.copy.vm, spec=spec, disks=disks))
+    used = (new.replace("+4", "+5"),) if "other files" in doubt else (new,)
+
+    found = story.settled(
+        replace(copy, as_of=(1, 100)) if doubt == "older copy" else copy, *[used] * runs
+    )
+
+    assert (found.spec.disks == spec.disks) == is_taken
+    assert not is_taken or (found.disks.files, found.disks_before) == (disks.files, None)
+    assert found.disks.discarded == ()
 
 
 @pytest.mark.parametrize("bridge", ["", "br0"], ids=["known network", "newer network"])

@@ -1,0 +1,1 @@
+"""Restores of the control plane after random changes of disks."""
