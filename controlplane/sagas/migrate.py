@@ -518,6 +518,9 @@ def _check_may_begin(
     The source may start it at this very moment; the undo handles that race.
     """
     _check_boot(context, claim)
+    # Without a fault, the source may be finishing a transfer that has succeeded.
+    if report is not None and report.fault and report.end in (EndState.DOWN, EndState.ABSENT):
+        raise StepFailed(problem("guest_ended", "the guest stopped before the migration"))
     idle = report is not None and report.end in (EndState.RUNNING, EndState.HELD)
     if idle and context.is_over_limit(PREPARE_LIMIT):
         raise StepFailed(

@@ -18,9 +18,11 @@ from agent.vm.workers import WORKERS
 from controlplane.sagas.engine import LOG_WAIT_AFTER_S
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.node.nodes import set_cordon
-from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, NewVm
+from controlplane.services.schemas.requests import CordonOrder, MigrateOrder, NewSnapshot, NewVm
+from controlplane.services.vm.disks import take_snapshot
 from controlplane.services.vm.migrations import migrate_vm
 from controlplane.services.vm.vms import act_on_vm, create_vm
+from controlplane.services.vm.volumes import AttachOrder, NewVolume, attach_volume, create_volume
 from shared.derived.states import VmAction, vm_phase
 from shared.errors import HypervisorError
 from shared.journals.migration import MigrationStage
@@ -390,5 +392,34 @@ def test_a_guest_continues_on_the_source_if_its_new_qemu_hangs(disks, is_cancell
         assert (source.power, await bench.where()) == (ObservedPower.RUNNING, home)
         await bench.settled()
         assert (vm_of(bench).status.crashes, there) == (0, {})
+
+    run(story)
+
+
+@pytest.mark.parametrize("victim", ["guest", "node"])
+@pytest.mark.parametrize("stage", [MigrationStage.PREPARE, MigrationStage.TRANSFER])
+@pytest.mark.parametrize("snapshots", [0, 1])
+def test_a_guest_that_ends_as_a_stage_begins_starts_again(snapshots, stage, victim) -> None:
+    async def story(bench: Bench) -> None:
+        await bench.start(disks=LOCAL)
+        home, _ = await ends_of(bench)
+        if snapshots:
+            context, new = bench.cluster.context(), NewSnapshot(name="first")
+            await bench.ended(await take_snapshot(context, ADMIN, "web-1", new))
+            # The source compares the backing files of a disk that no snapshot has.
+            await create_volume(context, ADMIN, NewVolume(name="data", size_gib=1))
+            await bench.ended(await attach_volume(context, ADMIN, "data", AttachOrder(vm="web-1")))
+        migration, node = await bench.migrate(), bench.cluster.nodes[home]
+        await bench.until(lambda: stage_of(bench) is stage, look_s=0.0005)
+        if victim == "guest":
+            guest(bench, home, vm_of(bench)).end(ObservedPower.CRASHED)
+        else:
+            node.lose_power()
+            await asyncio.sleep(5)
+            node.boot()
+        ended = await bench.ended(migration, wait_s=30)
+        assert ended.state is OperationState.FAILED
+        await bench.until(lambda: bool(node.found().running), limit_s=30)
+        await bench.settled()
 
     run(story)
