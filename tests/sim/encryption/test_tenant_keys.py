@@ -206,6 +206,31 @@ def test_key_follows_the_recovered_vm_of_a_tenant_that_the_backup_lacks() -> Non
     run(story)
 
 
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
+@pytest.mark.parametrize("is_key_newer", [False, True], ids=["recorded key", "newer key"])
+def test_restored_record_follows_an_encryption_and_a_migration(is_key_newer, is_stopped) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.create("db")
+        await bench.back_up()
+        key = (await bench.call(services.create_key, "default", KeyRequest())).id
+        if not is_key_newer:
+            await bench.back_up()
+        await bench.call(encrypt_vm, "db", EncryptionOrder())
+        await bench.call(migrate_vm, "db", MigrateOrder())
+        if is_stopped:
+            await bench.call(act_on_vm, "db", VmAction.STOP)
+        await asyncio.sleep(5)
+        expected = bench.vm("db").disks.files
+
+        await bench.restore()
+
+        assert (bench.vm("db").disks.files, bench.vm("db").disks.key_of("root")) == (expected, key)
+        await bench.call(act_on_vm, "db", VmAction.STOP)
+        await bench.call(act_on_vm, "db", VmAction.START)
+
+    run(story)
+
+
 def test_restored_record_follows_an_encryption_and_a_later_move() -> None:
     async def story(bench: RecoveryBench) -> None:
         await bench.create("db")
