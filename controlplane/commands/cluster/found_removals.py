@@ -1,7 +1,7 @@
 """Drops a restored VM's disks that were detached or removed since the backup, by its record copy.
 
-Their files may be deleted by now, or on another node, and the VM's next start would fail. No file
-is discarded.
+Their files may be deleted by now, or on another node, and the VM's next start would fail. A change
+of the disks that was open at the backup is dropped too, once it has ended. No file is discarded.
 """
 
 from __future__ import annotations
