@@ -12,6 +12,7 @@ from agent.drift.comparison import ADOPT_AGAIN, recovery_advice
 from agent.drift.differences import differences
 from agent.hypervisor.definitions import Definitions, ForeignFile
 from agent.hypervisor.disk_plan import PoolVolumes, WantedDisk
+from agent.hypervisor.unrecorded_files import was_restored
 from shared.errors import DiskElsewhere, FieldError
 from shared.messages.protocol import Desired
 from shared.model import VmSpec
@@ -81,8 +82,9 @@ def resized_disks(
         if size_bytes <= disk.size_gib * GIB:
             continue
         record = f"novacron vm grow-disk {desired.name} {disk.name} {-(-size_bytes // GIB)}GiB"
+        cause = "since the cluster's restored backup, or " if was_restored(desired) else ""
         message = (
-            f"another tool has grown its disk {disk.name} from {disk.size_gib} to "
-            f"{size_bytes / GIB:g} GiB: {ADOPT_AGAIN if desired.adopted else record}"
+            f"its disk {disk.name} was grown from {disk.size_gib} to {size_bytes / GIB:g} GiB "
+            f"{cause}by another tool: {ADOPT_AGAIN if desired.adopted else record}"
         )
         yield FieldError(disk.name, "disk_resized", message)

@@ -103,4 +103,4 @@ async def test_an_adopted_disk_that_others_have_grown_is_adopted_again() -> None
         assert await it.agent.check_move(VM) == ()
         it.state.storage.pool("default")["web.qcow2"] = 2
         (found,) = await it.agent.check_move(VM)
-        assert "from 1 to 2 GiB: release the VM and adopt it again" in found.message
+        assert "1 to 2 GiB by another tool: release the VM and adopt it again" in found.message
