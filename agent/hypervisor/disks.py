@@ -42,6 +42,13 @@ FULL_POOL_REMEDY = (
     "free some space, migrate the VM (novacron vm migrate), or move its disks to another pool "
     "(novacron vm move-disk)"
 )
+MAY_BE_FULL = "; if the pool is full (novacron pool ls), free some space and try again"
+# libvirt has no error code for these.
+_NO_SPACE = ("No space left on device", "Disk quota exceeded")
+
+
+def lacks_space(error: Exception) -> bool:
+    return any(words in str(error) for words in _NO_SPACE)
 
 
 class CopyNeedsStop(HypervisorError):

@@ -24,6 +24,7 @@ import libvirt
 import libvirt_qemu
 from msgspec import Struct
 
+from agent.hypervisor.disks import MAY_BE_FULL, lacks_space
 from agent.libvirt.call_spans import libvirt_span
 from agent.libvirt.connection_pool import (
     ConnectionPool,
@@ -413,7 +414,7 @@ def hypervisor_error(error: Exception) -> HypervisorError:
             "a disk is still locked, by another node or by the file server on its behalf; the VM "
             f"starts once it is free: {error}"
         )
-    return HypervisorError(str(error))
+    return HypervisorError(f"{error}{MAY_BE_FULL if lacks_space(error) else ''}")
 
 
 def _close_watched(watched: Watched) -> None:

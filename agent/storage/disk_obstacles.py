@@ -7,15 +7,12 @@ from collections.abc import Collection, Mapping
 from msgspec.structs import replace
 
 from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes
-from agent.hypervisor.disks import FULL_POOL_REMEDY, TOO_SMALL
+from agent.hypervisor.disks import FULL_POOL_REMEDY, MAY_BE_FULL, TOO_SMALL, lacks_space
 from agent.hypervisor.unrecorded_files import was_restored
 from shared.derived.vm_properties import written_files
 from shared.errors import HypervisorError
 from shared.messages.protocol import Desired
 from shared.text.units import GIB
-
-# libvirt has no error code for these.
-_NO_SPACE = ("No space left on device", "Disk quota exceeded")
 
 
 def merged_by_others(files: tuple[tuple[str, ...], ...]) -> str:
@@ -44,11 +41,11 @@ def with_remedy(error: HypervisorError) -> HypervisorError:
 
     Even the deletion of its newest snapshot needs a new overlay.
     """
-    if not any(words in str(error) for words in _NO_SPACE):
+    if not lacks_space(error):
         return error
     return HypervisorError(
         f"the pool is too full for this change: {FULL_POOL_REMEDY}. To delete a snapshot, you can "
-        f"also stop the VM first ({error})"
+        f"also stop the VM first ({str(error).removesuffix(MAY_BE_FULL)})"
     )
 
 

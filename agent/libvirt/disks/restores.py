@@ -18,7 +18,7 @@ import libvirt
 from lxml import etree
 
 from agent.hypervisor.disk_plan import CopyMode
-from agent.hypervisor.disks import OnProgress
+from agent.hypervisor.disks import MAY_BE_FULL, OnProgress
 from agent.hypervisor.pool_space import PoolSpace
 from agent.hypervisor.restores import Export, short_name
 from agent.libvirt.connection import LibvirtLink
@@ -168,7 +168,7 @@ def wait_for_copy(
     while True:
         info = domain.blockJobInfo(HELPER_TARGET, 0)
         if not info:
-            raise HypervisorError("QEMU could not read or write all of the disk")
+            raise HypervisorError(f"QEMU could not read or write all of the disk{MAY_BE_FULL}")
         report(info["cur"], info["end"])
         if info["end"] and info["cur"] == info["end"]:
             before_end()

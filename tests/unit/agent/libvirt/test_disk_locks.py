@@ -26,6 +26,7 @@ LOCKED = DiskLocked("a disk is still locked")
         (libvirt.VIR_ERR_INTERNAL_ERROR, f'{QEMU_SAYS}Failed to get shared "write" lock', True),
         (libvirt.VIR_ERR_INTERNAL_ERROR, f"{QEMU_SAYS}Failed to lock byte 100", True),
         (libvirt.VIR_ERR_INTERNAL_ERROR, f"{QEMU_SAYS}Permission denied", False),
+        (libvirt.VIR_ERR_SYSTEM_ERROR, "Unable to set XATTR: No space left on device", False),
         (libvirt.VIR_ERR_OPERATION_TIMEOUT, "cannot acquire state change lock", False),
     ],
 )
@@ -35,6 +36,7 @@ def test_a_locked_disk_is_told_from_other_refusals(code: int, text: str, locked:
     error.args = (text,)
     error.err = (code, 0, text, 0, "", "", "", 0, 0)
     assert isinstance(hypervisor_error(error), DiskLocked) is locked
+    assert ("free some space" in str(hypervisor_error(error))) is ("No space" in text)
 
 
 @pytest.mark.virtual_clock
