@@ -54,13 +54,14 @@ class DomainFiles(Struct, frozen=True, kw_only=True):
 
 class NodeFiles(Struct, frozen=True, kw_only=True):
     """The node's files as libvirt reports them. For the ``whole`` pools the list of files is
-    complete.
+    complete. The ``unread`` pools have failed, or not answered in time.
     """
 
     domains: tuple[DomainFiles, ...]
     pools: Mapping[str, PoolPlace]
     layers: Mapping[str, Layer]
     whole: frozenset[str] = frozenset()
+    unread: tuple[str, ...] = ()
 
 
 class FileUsers:
@@ -142,9 +143,10 @@ class FileUsers:
         *,
         all_pools: bool = False,
     ) -> NodeFiles:
-        """Return the node's files from libvirt. Raises PoolAtWork while libvirt works in a
-        ``needed`` pool, or with ``all_pools`` in any of the node's own, and then HypervisorError
-        for one that does not answer.
+        """Return the node's files from libvirt.
+
+        Raises PoolAtWork while libvirt works in a ``needed`` pool, and HypervisorError if it cannot
+        read one. With ``all_pools``, all of the node's own pools are needed.
         """
         own, pools = self._pools.offered, dict[str, PoolPlace]()
         # Without ``all_pools``, a pool that does not answer is skipped.
@@ -156,16 +158,17 @@ class FileUsers:
             if all_pools:
                 raise
         active = {name for name, pool in pools.items() if pool.is_active and pool.directory}
-        layers, whole = dict[str, Layer](), list[str]()
-        for name in sorted(active | set(own)):
+        layers, whole, unread = dict[str, Layer](), list[str](), list[str]()
+        for name in sorted({*active, *own, *needed}):
             try:
-                async with asyncio.timeout(limit_s):
+                async with asyncio.timeout(None if name in needed else limit_s):
                     found, is_whole = await self._scan(name, wait=all_pools or name in needed)
             except PoolAtWork:
                 raise
             except (TimeoutError, HypervisorError):
-                if name in own and all_pools:
+                if name in needed or (name in own and all_pools):
                     raise
+                unread.append(name)
                 continue
             layers |= found
             if is_whole:
@@ -175,6 +178,7 @@ class FileUsers:
             pools=pools,
             layers=layers,
             whole=frozenset(whole),
+            unread=tuple(unread),
         )
 
     async def judge(self, files: Iterable[PoolFile], node: NodeFiles) -> dict[PoolFile, KeepReason]:
@@ -387,6 +391,8 @@ def _by_volume(layer: Layer) -> str:
 
 
 def _pool_uncertainties(node: NodeFiles) -> Iterator[Uncertainty]:
+    for pool in node.unread:
+        yield Uncertainty(reason=f"pool {pool!r} cannot be read, and may have an overlay of it")
     for layer in node.layers.values():
         if not layer.is_readable:
             yield Uncertainty(

@@ -83,7 +83,9 @@ def _layers(pool: libvirt.virStoragePool) -> Iterator[tuple[str, Layer]]:
     directories = {str(directory), os.path.realpath(directory)}
     for number, volume in enumerate(pool.listAllVolumes()):
         try:
-            layer = _layer(name, volume.name(), etree.fromstring(volume.XMLDesc(0)))
+            if (root := volumes.described(volume)) is None:
+                continue
+            layer = _layer(name, volume.name(), root)
         except UNREADABLE:
             # Its name, or that of its backing file, is not UTF-8.
             layer = Layer(name=f"?{number}", pool=name, is_readable=False)

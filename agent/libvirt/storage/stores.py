@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Protocol
 
 import libvirt
-from lxml import etree
 
 from agent.hypervisor.disk_names import disk_target
 from agent.hypervisor.disk_plan import PoolVolumes
@@ -227,9 +226,11 @@ class DirectoryStore:
         sizes, allocated, below, encrypted = {}, {}, {}, set()
         for name, volume in volumes.volumes_of(found):
             try:
-                root = etree.fromstring(volume.XMLDesc(0))
+                root = volumes.described(volume)
             except UNREADABLE:
                 continue  # the name of its backing file is not NovaCron's
+            if root is None:
+                continue
             sizes[name] = int(root.findtext("./capacity", "0"))
             allocated[name] = int(root.findtext("./allocation", "0"))
             path = root.findtext("./backingStore/path")

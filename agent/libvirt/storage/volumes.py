@@ -10,6 +10,7 @@ PoolAtWork.
 from __future__ import annotations
 
 import contextlib
+import errno
 import logging
 from collections.abc import Collection, Iterator
 from pathlib import Path
@@ -35,6 +36,7 @@ SEED_SUFFIX = ".seed.iso"
 
 # libvirt returns the second code for a file that it did not know of.
 _THERE_ALREADY = (libvirt.VIR_ERR_STORAGE_VOL_EXIST, libvirt.VIR_ERR_OPERATION_INVALID)
+_NO_SUCH_FILE = (libvirt.VIR_ERR_SYSTEM_ERROR, libvirt.VIR_FROM_STORAGE, errno.ENOENT)
 
 # Where the header of a qcow2 file has the size of the disk, and in how many bytes.
 _SIZE_AT = 24
@@ -242,6 +244,26 @@ def volumes_of(pool: libvirt.virStoragePool) -> Iterator[tuple[str, libvirt.virS
         yield name, volume
 
 
+def described(volume: libvirt.virStorageVol) -> etree._Element | None:
+    """Return the XML of a listed volume; None if it has been deleted since."""
+    with unless_deleted():
+        return etree.fromstring(volume.XMLDesc(0))
+    return None
+
+
+@contextlib.contextmanager
+def unless_deleted() -> Iterator[None]:
+    """Skip the reading of a listed volume whose file another node or tool has deleted since."""
+    try:
+        yield
+    except libvirt.libvirtError as error:
+        code, origin = error.get_error_code(), error.get_error_domain()
+        # The file may also go between libvirt's lstat and open.
+        is_late = (code, origin, error.get_int1()) == _NO_SUCH_FILE
+        if code != libvirt.VIR_ERR_NO_STORAGE_VOL and not is_late:
+            raise
+
+
 def delete_console_log(connection: libvirt.virConnect, pool: str, domain_name: str) -> None:
     """Delete a domain's console log, with the older parts that virtlogd has rotated."""
     found, log = find_pool(connection, pool), console_log_name(domain_name)
@@ -401,15 +423,11 @@ def refresh(pool: libvirt.virStoragePool) -> None:
 
 
 def known_volume(pool: libvirt.virStoragePool, name: str) -> libvirt.virStorageVol | None:
-    try:
+    with unless_deleted():
         volume = pool.storageVolLookupByName(name)
-        # In a shared pool, another node may have deleted it; only a call that reads the file tells.
-        volume.info()
-    except libvirt.libvirtError as error:
-        if error.get_error_code() != libvirt.VIR_ERR_NO_STORAGE_VOL:
-            raise
-        return None
-    return volume
+        volume.info()  # Only a call that reads the file notices its deletion.
+        return volume
+    return None
 
 
 def pool_xml(name: str, target: Path, uuid: str = "") -> str:

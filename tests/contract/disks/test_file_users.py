@@ -16,7 +16,7 @@ from typing import TypeVar
 import pytest
 
 from agent.hypervisor.port import Caution
-from agent.libvirt.storage import file_paths
+from agent.libvirt.storage import file_paths, volumes
 from agent.libvirt.storage.domain_scan import DOMAIN_LIMIT_S
 from shared.parts.attachments import PoolFile
 from tests.contract.disks.disk_files import qemu_img
@@ -145,11 +145,30 @@ async def test_a_file_stays_that_a_disk_in_somebodys_own_pool_lies_over(
             await delete(world)
             assert (process.pool_dir / FILE).exists()
         # Also one that no domain has: it is of no use without what it lies over.
+        (stale := directory / "stale.img").touch()
         process.virsh("pool-refresh", "somebodys")
+        stale.unlink()  # libvirt still lists it
         await delete(world)
         assert (process.pool_dir / FILE).exists()
     finally:
         process.virsh("pool-destroy", "somebodys")
+
+
+@pytest.mark.parametrize("caution", Caution)
+async def test_a_file_that_another_node_deletes_meanwhile_hides_no_other(
+    world: LibvirtWorld, monkeypatch: pytest.MonkeyPatch, caution: Caution
+) -> None:
+    directory, refresh = world.process.pool_dir, volumes.refresh
+
+    def overtaken(pool: object) -> None:
+        (directory / "gone.img").touch()
+        refresh(pool)
+        (directory / "gone.img").unlink()
+
+    monkeypatch.setattr(volumes, "refresh", overtaken)
+    with domain(world.process, disk(f"file='{directory / FILE}'")):
+        assert await world.driver.delete_unused((PoolFile(pool="default", name=FILE),), caution)
+    assert (await world.driver.disks.content("default")).sizes_bytes.keys() == {FILE}
 
 
 async def test_a_deletion_stops_no_pool_of_somebody_else(world: LibvirtWorld) -> None:

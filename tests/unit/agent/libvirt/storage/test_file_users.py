@@ -10,7 +10,7 @@ import threading
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
-from unittest.mock import Mock
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from msgspec.structs import replace
@@ -22,7 +22,7 @@ from agent.libvirt.storage.file_claims import Claim, FileOnNode, Uncertainty, Us
 from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, place_of
 from agent.libvirt.storage.layers import Layer, PoolPlace
 from agent.libvirt.xml.domain_files import FileName, files_of_domain
-from shared.errors import PoolAtWork
+from shared.errors import HypervisorError, PoolAtWork
 from shared.parts.attachments import PoolFile
 from tests.contract.disks.disk_files import qemu_img
 
@@ -159,6 +159,38 @@ def test_only_the_pool_of_a_file_is_waited_for(monkeypatch: pytest.MonkeyPatch) 
     assert {*pools.refreshed} == {"default", "busy"}
     with pytest.raises(PoolAtWork):
         asyncio.run(users.read((), {"busy"}))
+
+
+@pytest.mark.virtual_clock
+@pytest.mark.parametrize("all_pools", [False, True])
+@pytest.mark.parametrize("fault", ["fails", "is slow"])
+@pytest.mark.parametrize("faulty", ["default", "somebodys"])
+async def test_a_pool_that_is_not_read_proves_no_file_unused(
+    monkeypatch: pytest.MonkeyPatch, faulty: str, fault: str, all_pools: bool
+) -> None:
+    async def call(pool: str, _: object) -> dict[str, Layer]:
+        if pool == faulty and fault == "fails":
+            raise HypervisorError("cannot open volume")
+        if pool == faulty:
+            await asyncio.sleep(2 * libvirt_file_users.POOL_LIMIT_S)
+        below = "/default/a" if pool == faulty else ""
+        found = Layer(name="a", pool=pool), Layer(name="b", pool=pool, below=below)
+        return {f"/{pool}/{layer.name}": layer for layer in found}
+
+    pools: Any = BusyPools()
+    pools.call, pools.target = call, AsyncMock(return_value=Path("/default"))
+    places = AsyncMock(side_effect=lambda paths: {path: place_of(path) for path in paths})
+    monkeypatch.setattr(FilePlaces, "find", places)
+    users = libvirt_file_users.FileUsers(Mock(), pools, LibvirtSettings(pools=("default",)))
+    file = PoolFile(pool="default", name="a")
+    reading = users.read((), {"default"}, all_pools=all_pools)
+    if (faulty, fault) == ("default", "fails"):
+        with pytest.raises(HypervisorError, match="cannot open"):
+            await reading
+        return
+    is_read = fault == "is slow" and (faulty == "default" or all_pools)
+    found = await users.judge([file], await reading)
+    assert found[file].use is (Use.CERTAIN if is_read else Use.OPEN)
 
 
 def test_links_lead_to_one_place(tmp_path: Path) -> None:
