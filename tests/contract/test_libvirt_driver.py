@@ -264,12 +264,17 @@ def mounted(other_libvirtd: LibvirtProcess) -> Iterator[Path]:
     directory.mkdir()
     subprocess.run(["mount", "-t", "tmpfs", "novacron-test", directory], check=True)
     yield directory
-    subprocess.run(["umount", "--quiet", directory], check=False)
+    subprocess.run(["umount", "--quiet", "--recursive", directory], check=False)
 
 
+@pytest.mark.parametrize("is_nested", [False, True])
 async def test_refuse_a_pool_whose_file_system_is_not_mounted(
-    other_libvirtd: LibvirtProcess, mounted: Path, tmp_path: Path
+    other_libvirtd: LibvirtProcess, mounted: Path, tmp_path: Path, is_nested: bool
 ) -> None:
+    if is_nested:  # as below a /var of its own
+        (mounted := mounted / "nested").mkdir()
+        command = ["mount", "-t", "tmpfs", "novacron-test", mounted]
+        await asyncio.to_thread(subprocess.run, command, check=True)
     settings = replace(
         libvirt_settings(other_libvirtd, shared_dir=mounted), mounts_file=tmp_path / "pools.json"
     )
@@ -285,7 +290,7 @@ async def test_refuse_a_pool_whose_file_system_is_not_mounted(
         assert "put a file into it" in facts.pool_faults["shared"]
         await driver.ensure_volume("default", "vm-1-data.qcow2", 1)
         await driver.delete_volume("default", "vm-1-data.qcow2")
-        (mounted / "vm-1-data.qcow2").write_bytes(b"restored here on purpose")
+        other_libvirtd.virsh("vol-create-as", "shared", "vm-1-data.qcow2", "1K")  # on purpose
         assert await driver.volumes("shared") == ("vm-1-data.qcow2",)
         assert (await driver.facts()).pool_faults == {}
 

@@ -1,9 +1,9 @@
 """Notices that the file system of a storage pool is not mounted, and finds its servers.
 
 The pool's directory is empty then: its disks look lost, and new ones would lie below the mount
-point, where the next mount hides them. So the agent remembers which pools had a file system of
-their own, and works in such a pool only while it has one. A directory with files in it counts as
-moved on purpose.
+point, where the next mount hides them. So the agent remembers how many mounts led to each
+pool's directory, and works in the pool only while there are as many. A directory with files in it
+counts as moved on purpose.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from __future__ import annotations
 import logging
 import os
 import re
+from itertools import pairwise
 from pathlib import Path
 
 import libvirt
@@ -23,6 +24,8 @@ from shared.runtime import durable_files
 
 _ROOT = Path("/")
 _MODE = 0o600
+# With a pool's name, the key of its number of mounts if that is over 1, as below a mounted /var.
+_COUNT = "/mounts"
 # The kernel lists resolved addresses: NFS and SMB as options, CephFS as an option or in the source.
 _SERVER_OPTIONS = re.compile(r"(?:^|,)(?:addr|mountaddr|mon_addr)=([^,]*)")
 _IPV4 = re.compile(r"(?<![\w.-])[0-9]{1,3}(?:\.[0-9]{1,3}){3}(?![\w.-])")
@@ -39,18 +42,19 @@ class PoolMounts:
 
     def check(self, connection: libvirt.virConnect, name: str, directory: Path) -> None:
         """Raise PoolSilent if the pool's file system was mounted earlier, and is not now."""
-        is_mounted = self._is_mounted(directory)
-        if is_mounted is None:
+        count, noted = self._count_mounts(directory), self._mounted.get(name + _COUNT, "")
+        expected = (int(noted) if noted.isdecimal() else 1) * self.is_mounted(name, directory)
+        if count is None or count == expected:
             return
-        expected = self._mounted.get(name) == str(directory)
-        if is_mounted == expected:
-            return
-        if not is_mounted and not _has_files(connection, name):
+        if count < expected and not _has_files(connection, name):
             raise PoolSilent(
                 f"the file system of storage pool {name!r} is not mounted at {directory}: mount "
                 "it; if the directory itself should hold the pool, put a file into it"
             )
-        if is_mounted:
+        self._mounted.pop(name + _COUNT, None)
+        if count > 1:
+            self._mounted[name + _COUNT] = str(count)
+        if count:
             self._mounted[name] = str(directory)
         else:
             del self._mounted[name]
@@ -61,15 +65,18 @@ class PoolMounts:
         return self._mounted.get(name) == str(directory)
 
     def forget(self, name: str) -> None:
+        self._mounted.pop(name + _COUNT, None)
         if self._mounted.pop(name, None) is not None:
             self._write()
 
-    def _is_mounted(self, directory: Path) -> bool | None:
-        """Return whether a directory is on another file system than ``/``; None if unknown."""
+    def _count_mounts(self, directory: Path) -> int | None:
+        """Return how often the file system changes from ``/`` to a directory; None if unknown."""
         try:
-            return directory.stat().st_dev != self._root.stat().st_dev
+            real = Path(os.path.realpath(directory, strict=True))
+            devices = [path.stat().st_dev for path in (real, *real.parents, self._root)]
         except OSError:
             return None  # libvirt says what is wrong with the directory
+        return sum(lower != upper for lower, upper in pairwise(devices))
 
     def _write(self) -> None:
         if self._file is None:
