@@ -46,10 +46,14 @@ _ATTEMPTS_MAX = 5
 
 
 class DomainFiles(Struct, frozen=True, kw_only=True):
-    """The files that a domain names; None if libvirt does not tell, or not in time."""
+    """The files that a domain names; None if libvirt does not tell, or not in time.
+
+    It is then taken to use at least those that it named ``earlier``.
+    """
 
     name: str
     files: Mapping[FileName, FileUse] | None
+    earlier: Mapping[FileName, FileUse] = {}
 
 
 class NodeFiles(Struct, frozen=True, kw_only=True):
@@ -70,6 +74,11 @@ class FileUsers:
         self._settings = settings
         self._domains = LibvirtDomainTexts(link)
         self._places = FilePlaces()
+        # The last answers, which stand in for a missing one: the files of foreign domains by UUID,
+        # libvirt's pools, and each pool's overlays of files in other directories.
+        self._named: dict[str, Mapping[FileName, FileUse]] = {}
+        self._listed: dict[str, PoolPlace] = {}
+        self._overlays: dict[str, dict[str, Layer]] = {}
 
     async def find(
         self, files: Collection[PoolFile], vm_id: str, *, all_pools: bool
@@ -118,7 +127,7 @@ class FileUsers:
     ) -> tuple[tuple[DomainTexts, ...], dict[FileName, tuple[OtherUse, ...]]]:
         """Return the XML of each domain, and all other uses of the files that domains name."""
         texts = await self._domains.read()
-        domains = tuple(_files_of(text) for text in texts if not _is_left_out(text, ""))
+        domains = self._files_of(texts, "")
         node = await self.read(domains)
         claims, _ = await self._claims(node)
         names = {name for domain in domains for name in domain.files or ()}
@@ -133,8 +142,20 @@ class FileUsers:
 
     async def domains(self, vm_id: str = "") -> tuple[DomainFiles, ...]:
         """Return the files of all domains except that of ``vm_id``."""
-        found = await self._domains.read()
-        return tuple(_files_of(each) for each in found if not _is_left_out(each, vm_id))
+        return self._files_of(await self._domains.read(), vm_id)
+
+    def _files_of(self, domains: Collection[DomainTexts], vm_id: str) -> tuple[DomainFiles, ...]:
+        found = []
+        self._named = {d.uuid: self._named[d.uuid] for d in domains if d.uuid in self._named}
+        for domain in (d for d in domains if not _is_left_out(d, vm_id)):
+            is_ours = _is_made_by_us(domain)
+            texts = domain.texts and (domain.texts[:1] if is_ours else domain.texts)
+            files = None if texts is None else files_of_domain(texts)
+            if files is not None and not is_ours:
+                self._named[domain.uuid] = files
+            earlier = self._named.get(domain.uuid, {}) if files is None else {}
+            found.append(DomainFiles(name=domain.name, files=files, earlier=earlier))
+        return tuple(found)
 
     async def read(
         self,
@@ -148,15 +169,20 @@ class FileUsers:
         Raises PoolAtWork while libvirt works in a ``needed`` pool, and HypervisorError if it cannot
         read one. With ``all_pools``, all of the node's own pools are needed.
         """
-        own, pools = self._pools.offered, dict[str, PoolPlace]()
+        own = self._pools.offered
         # Without ``all_pools``, a pool that does not answer is skipped.
         limit_s = None if all_pools else POOL_LIMIT_S
         try:
             async with asyncio.timeout(limit_s):
-                pools = await self._pools.ask_all(list_pools)
+                pools = self._listed = await self._pools.ask_all(list_pools)
         except (TimeoutError, PoolSilent):
             if all_pools:
                 raise
+            pools = self._listed | {
+                name: PoolPlace(name=name, directory=str(directory), is_active=True)
+                for name in own
+                if (directory := self._pools.directory_of(name)) is not None
+            }
         active = {name for name, pool in pools.items() if pool.is_active and pool.directory}
         layers, whole, unread = dict[str, Layer](), list[str](), list[str]()
         for name in sorted({*active, *own, *needed}):
@@ -169,8 +195,14 @@ class FileUsers:
                 if name in needed or (name in own and all_pools):
                     raise
                 unread.append(name)
+                layers |= self._overlays.get(name, {})
                 continue
             layers |= found
+            self._overlays[name] = {
+                path: layer
+                for path, layer in found.items()
+                if layer.below and Path(layer.below).parent != Path(path).parent
+            }
             if is_whole:
                 whole.append(name)
         return NodeFiles(
@@ -271,8 +303,7 @@ class FileUsers:
             if domain.files is None:
                 reason = f"domain {domain.name!r} does not respond, so its files are unknown"
                 uncertainties.append(Uncertainty(reason=reason, volume=None))
-                continue
-            for name, use in domain.files.items():
+            for name, use in (domain.files or domain.earlier).items():
                 path = _path_of(name, node.pools)
                 if path is None and use.is_disk:
                     reason = (
@@ -342,13 +373,6 @@ def _is_left_out(domain: DomainTexts, vm_id: str) -> bool:
     """
     answers = domain.runs and domain.texts is not None
     return (bool(vm_id) and domain.vm_id == vm_id) or (_is_made_by_us(domain) and not answers)
-
-
-def _files_of(domain: DomainTexts) -> DomainFiles:
-    texts = domain.texts
-    if texts is not None and _is_made_by_us(domain):
-        texts = texts[:1]
-    return DomainFiles(name=domain.name, files=None if texts is None else files_of_domain(texts))
 
 
 def _path_of(name: FileName, pools: Mapping[str, PoolPlace]) -> str | None:

@@ -18,11 +18,12 @@ from msgspec.structs import replace
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import file_paths
 from agent.libvirt.storage import file_users as libvirt_file_users
+from agent.libvirt.storage.domain_scan import DomainTexts, LibvirtDomainTexts
 from agent.libvirt.storage.file_claims import Claim, FileOnNode, Uncertainty, Use, judge
 from agent.libvirt.storage.file_paths import FilePlaces, ResolvedFile, place_of
 from agent.libvirt.storage.layers import Layer, PoolPlace
 from agent.libvirt.xml.domain_files import FileName, files_of_domain
-from shared.errors import HypervisorError, PoolAtWork
+from shared.errors import HypervisorError, PoolAtWork, PoolSilent
 from shared.parts.attachments import PoolFile
 from tests.contract.disks.disk_files import qemu_img
 
@@ -191,6 +192,45 @@ async def test_a_pool_that_is_not_read_proves_no_file_unused(
     is_read = fault == "is slow" and (faulty == "default" or all_pools)
     found = await users.judge([file], await reading)
     assert found[file].use is (Use.CERTAIN if is_read else Use.OPEN)
+
+
+@pytest.mark.parametrize("silent", ["list of pools", "pool", "domain"])
+@pytest.mark.parametrize("is_first_answer", [False, True])
+async def test_what_does_not_answer_keeps_its_known_uses(
+    monkeypatch: pytest.MonkeyPatch, silent: str, is_first_answer: bool
+) -> None:
+    is_silent = False
+
+    async def ask_all(work: object) -> dict[str, PoolPlace]:
+        if is_silent and silent == "list of pools":
+            raise PoolSilent("a pool hangs")
+        return await BusyPools().ask_all(work)
+
+    async def call(pool: str, _: object) -> dict[str, Layer]:
+        if is_silent and (silent, pool) == ("pool", "somebodys"):
+            raise PoolSilent("it hangs")
+        below = "/default/a" if (silent, pool) == ("pool", "somebodys") else ""
+        return {f"/{pool}/a": Layer(name="a", pool=pool, below=below)}
+
+    async def read(_: object) -> tuple[DomainTexts, ...]:
+        disk = "<disk type='volume'><source pool='default' volume='a'/></disk>"
+        texts = (f"<domain><devices>{disk * (silent != 'pool')}</devices></domain>",)
+        is_hung = is_silent and silent == "domain"
+        return (DomainTexts(name="other", uuid="1", texts=None if is_hung else texts),)
+
+    pools: Any = BusyPools()
+    pools.ask_all, pools.call, pools.ceph = ask_all, call, {}
+    pools.target, pools.directory_of = AsyncMock(return_value=Path("/default")), Path("/").joinpath
+    monkeypatch.setattr(LibvirtDomainTexts, "read", read)
+    monkeypatch.setattr(LibvirtDomainTexts, "sizes", AsyncMock(return_value={}))
+    users = libvirt_file_users.FileUsers(Mock(), pools, LibvirtSettings(pools=("default",)))
+    file = PoolFile(pool="default", name="a")
+    if not is_first_answer:
+        await users.find([file], "", all_pools=False)
+    is_silent = True
+    unknown = {"list of pools": Use.CERTAIN, "pool": Use.OPEN, "domain": Use.LIKELY}[silent]
+    found = await users.find([file], "", all_pools=False)
+    assert found[file].use is (unknown if is_first_answer else Use.CERTAIN)
 
 
 def test_links_lead_to_one_place(tmp_path: Path) -> None:
