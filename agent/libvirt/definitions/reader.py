@@ -27,6 +27,7 @@ from agent.hypervisor.disk_names import SEED_TARGET
 from agent.hypervisor.disk_plan import WantedDisk
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import find_domain
+from agent.libvirt.storage.temporary_pools import HEADER_POOL
 from agent.libvirt.storage.volumes import find_pool, find_volume, pool_xml
 from agent.libvirt.xml.domain import given_size, parse_xml
 from shared.errors import HypervisorError
@@ -34,8 +35,6 @@ from shared.parts.attachments import PoolFile
 
 Directories = Mapping[str, Path]
 
-# A temporary pool, through which libvirt reads the backing file of a file outside all pools.
-_TEMPORARY_POOL = "novacron-looks"
 # More than QEMU opens; this also ends a chain that contains a loop.
 _LAYERS_MAX = 256
 _DEVICES = "/dev/"
@@ -250,7 +249,7 @@ def _volume_at(connection: libvirt.virConnect, path: str) -> Iterator[libvirt.vi
         return
     directory, _, name = path.rpartition("/")
     _remove_temporary_pool(connection)  # left by an agent that died
-    pool = connection.storagePoolCreateXML(pool_xml(_TEMPORARY_POOL, Path(directory or "/")), 0)
+    pool = connection.storagePoolCreateXML(pool_xml(HEADER_POOL, Path(directory or "/")), 0)
     try:
         yield pool.storageVolLookupByName(name)
     finally:
@@ -259,7 +258,7 @@ def _volume_at(connection: libvirt.virConnect, path: str) -> Iterator[libvirt.vi
 
 def _remove_temporary_pool(connection: libvirt.virConnect) -> None:
     for pool in connection.listAllStoragePools(libvirt.VIR_CONNECT_LIST_STORAGE_POOLS_TRANSIENT):
-        if pool.name() == _TEMPORARY_POOL:
+        if pool.name() == HEADER_POOL:
             pool.destroy()
 
 

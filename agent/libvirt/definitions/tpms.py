@@ -19,6 +19,7 @@ from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.streams import download
+from agent.libvirt.storage.temporary_pools import TPM_POOL
 from shared.errors import HypervisorError
 from shared.runtime.clock import Clock
 
@@ -126,7 +127,7 @@ class LibvirtTpms:
 
 def _pool_name(uuid: str) -> str:
     """libvirt finds volumes by their pool's name: a late call must not reach another VM's file."""
-    return f"novacron-tpm-{uuid}"
+    return f"{TPM_POOL}{uuid}"
 
 
 @contextmanager

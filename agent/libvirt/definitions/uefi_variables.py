@@ -17,13 +17,12 @@ from agent.hypervisor.port import UEFI_QUIET_S, UefiVariables
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.streams import download
-from agent.libvirt.storage.temporary_pools import directory_as_pool
+from agent.libvirt.storage.temporary_pools import UEFI_POOL, directory_as_pool
 from shared.firmware.variable_store import is_complete
 from shared.runtime.clock import Clock
 
 # Half a MiB each: a fraction of a second.
 READ_MAX = 20
-_TEMPORARY_POOL = "novacron-uefi"
 
 
 class LibvirtUefiVariables:
@@ -42,7 +41,7 @@ class LibvirtUefiVariables:
 
     async def has(self, domain_name: str) -> bool:
         def has(connection: libvirt.virConnect) -> bool:
-            with directory_as_pool(connection, _TEMPORARY_POOL, self._directory) as pool:
+            with directory_as_pool(connection, UEFI_POOL, self._directory) as pool:
                 volume = volumes.known_volume(pool, _file_name(domain_name))
                 return volume is not None and is_complete(_content(connection, volume))
 
@@ -51,7 +50,7 @@ class LibvirtUefiVariables:
 
     async def put(self, domain_name: str, content: bytes) -> None:
         def put(connection: libvirt.virConnect) -> None:
-            with directory_as_pool(connection, _TEMPORARY_POOL, self._directory) as pool:
+            with directory_as_pool(connection, UEFI_POOL, self._directory) as pool:
                 name = _file_name(domain_name)
                 volumes.put_volume(connection, pool, name, content, read_only=False)
 
@@ -63,7 +62,7 @@ def _read_changed(
     connection: libvirt.virConnect, directory: Path, seen: Mapping[str, float], now: float
 ) -> dict[str, UefiVariables]:
     found: dict[str, UefiVariables] = {}
-    with directory_as_pool(connection, _TEMPORARY_POOL, directory) as pool:
+    with directory_as_pool(connection, UEFI_POOL, directory) as pool:
         for name, seen_at in seen.items():
             volume = volumes.known_volume(pool, _file_name(name))
             if volume is None:

@@ -15,9 +15,8 @@ import libvirt
 from agent.libvirt.domains.lifecycle import find_domain
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.streams import OpenVolume
-from agent.libvirt.storage.temporary_pools import directory_as_pool
+from agent.libvirt.storage.temporary_pools import LOGS_POOL, directory_as_pool
 
-_TEMPORARY_POOL = "novacron-qemu-logs"
 # Only QEMU's last words follow the reason.
 _TAIL_BYTES = 4096
 _START_OR_END = re.compile(rb"^[-0-9]+ [0-9:.+]+: (starting up|shutting down, reason=\w+)", re.M)
@@ -30,7 +29,7 @@ def logged_migrations(
     unexplained = [name for name in names if _has_lost_reason(connection, name)]
     if not unexplained:
         return frozenset()
-    with directory_as_pool(connection, _TEMPORARY_POOL, directory) as pool:
+    with directory_as_pool(connection, LOGS_POOL, directory) as pool:
         logs = ((name, volumes.known_volume(pool, f"{name}.log")) for name in unexplained)
         return frozenset(
             name

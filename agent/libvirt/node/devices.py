@@ -22,6 +22,7 @@ from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.domains.hung import would_block
 from agent.libvirt.domains.internal import guest_domains
 from agent.libvirt.domains.lifecycle import metadata_of
+from agent.libvirt.removed import DOMAIN, unless_removed
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.xml.domain import parse_xml
 from agent.libvirt.xml.domain_ties import pci_address
@@ -73,11 +74,10 @@ class NodeDevices:
             return ()
         faults, usb = self._scan()
         for domain in guest_domains(connection, libvirt.VIR_CONNECT_LIST_DOMAINS_ACTIVE):
-            is_vm = looks_like_id(domain.name()) and metadata_of(domain) is not None
-            if is_vm or would_block(domain):
-                continue
-            for address in _addresses(domain, usb):
-                faults.setdefault(address, _is_held(domain.name()))
+            with unless_removed(DOMAIN):
+                is_vm = looks_like_id(domain.name()) and metadata_of(domain) is not None
+                for address in () if is_vm or would_block(domain) else _addresses(domain, usb):
+                    faults.setdefault(address, _is_held(domain.name()))
         return tuple(
             DeviceFacts(
                 name=name,
@@ -161,28 +161,24 @@ def _holders(connection: libvirt.virConnect, name: str, usb: UsbScan | None) -> 
     """Return which devices the domain of the given name has, and which the others have."""
     holders = _Holders({}, {}, set())
     for domain in guest_domains(connection):
-        if domain.name() == name:
-            holders.own.update(() if would_block(domain) else _addresses(domain, usb))
-            continue
-        if would_block(domain):
-            raise HypervisorError(
-                f"the QEMU of domain {domain.name()!r} does not respond to libvirt, so it is "
-                "unknown which devices it uses: stop it (virsh destroy), or wait until it responds"
-            )
-        is_active = bool(domain.isActive())
-        found = holders.running if is_active else holders.stopped
-        found.update(dict.fromkeys(_addresses(domain, usb), domain.name()))
+        with unless_removed(DOMAIN):
+            if domain.name() == name:
+                holders.own.update(() if would_block(domain) else _addresses(domain, usb))
+                continue
+            if would_block(domain):
+                raise HypervisorError(
+                    f"the QEMU of domain {domain.name()!r} does not respond to libvirt, so it is "
+                    "unknown which devices it uses: stop it (virsh destroy), or wait until it "
+                    "responds"
+                )
+            found = holders.running if domain.isActive() else holders.stopped
+            found.update(dict.fromkeys(_addresses(domain, usb), domain.name()))
     return holders
 
 
 def _addresses(domain: libvirt.virDomain, usb: UsbScan | None) -> set[str]:
-    """Return the node's addresses of a domain's devices; none if it was deleted meanwhile."""
-    try:
-        root = parse_xml(domain.XMLDesc(0))
-    except libvirt.libvirtError as error:
-        if error.get_error_code() != libvirt.VIR_ERR_NO_DOMAIN:
-            raise
-        return set()
+    """Return the node's addresses of a domain's devices."""
+    root = parse_xml(domain.XMLDesc(0))
     if root is None or usb is None:
         return set() if root is None else pci_addresses(root)
     from agent.libvirt.xml.usb import usb_selectors

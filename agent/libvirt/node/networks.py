@@ -21,7 +21,8 @@ from agent.hypervisor.network_names import NAT_BRIDGE, NAT_NAME, nat_bridge
 from agent.libvirt.domains.hung import would_block, xml_of
 from agent.libvirt.domains.internal import guest_domains
 from agent.libvirt.domains.lifecycle import metadata_of
-from agent.libvirt.node.subnets import read_subnets, subnets_of
+from agent.libvirt.node.subnets import read_networks, read_subnets, subnets_of
+from agent.libvirt.removed import DOMAIN, unless_removed
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.xml.nwfilter import BY_MAC, FILTERS, filter_xml
 from shared.errors import HypervisorError
@@ -183,8 +184,7 @@ def _remove_conflicting(connection: libvirt.virConnect, name: str, nat: NatFacts
     Existing networks never overlap, so these belong to deleted ones.
     """
     wanted = ipaddress.ip_interface(f"{nat.gateway}/{ipaddress.ip_network(nat.subnet).prefixlen}")
-    for network in connection.listAllNetworks():
-        root = etree.fromstring(network.XMLDesc(0))
+    for network, root, _ in read_networks(connection):
         there, bridge = next(subnets_of(root), None), root.find("./bridge")
         ours = nat_bridge(network.name().removeprefix(NAT_NAME))
         if there is None or bridge is None or bridge.get("name") != ours:
@@ -208,10 +208,12 @@ def _released_on(
     empty if none does.
     """
     for domain in guest_domains(connection):
-        if metadata_of(domain) is not None or would_block(domain):
-            continue
-        root = etree.fromstring(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
-        for interface in root.iterfind("./devices/interface"):
+        interfaces = []
+        with unless_removed(DOMAIN):
+            if metadata_of(domain) is None and not would_block(domain):
+                root = etree.fromstring(xml_of(domain, libvirt.VIR_DOMAIN_XML_INACTIVE))
+                interfaces = root.findall("./devices/interface")
+        for interface in interfaces:
             source, own = interface.find("source"), interface.find("mac")
             if source is None or (source.get("network") != name and source.get("bridge") != bridge):
                 continue

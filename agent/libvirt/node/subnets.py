@@ -15,6 +15,7 @@ import libvirt
 from lxml import etree
 
 from agent.hypervisor.network_names import NAT_BRIDGE, NAT_NAME
+from agent.libvirt.removed import NETWORK, unless_removed
 from agent.libvirt.settings import LibvirtSettings
 from shared.parts.attachments import UsedSubnet, clashing
 
@@ -28,6 +29,17 @@ _GATEWAY_FLAG = 0x2
 _log = logging.getLogger("agent.libvirt.subnets")
 
 
+def read_networks(
+    connection: libvirt.virConnect,
+) -> list[tuple[libvirt.virNetwork, etree._Element, bool]]:
+    """Return libvirt's networks, each with its XML and whether it is active."""
+    found = []
+    for network in connection.listAllNetworks():
+        with unless_removed(NETWORK):
+            found.append((network, etree.fromstring(network.XMLDesc(0)), bool(network.isActive())))
+    return found
+
+
 def read_subnets(
     connection: libvirt.virConnect, settings: LibvirtSettings
 ) -> tuple[UsedSubnet, ...]:
@@ -39,8 +51,7 @@ def read_subnets(
     bridges: dict[str, str] = {}
     ours: list[str] = []
     found: list[UsedSubnet] = []
-    for network in connection.listAllNetworks():
-        root, active = etree.fromstring(network.XMLDesc(0)), bool(network.isActive())
+    for network, root, active in read_networks(connection):
         if network.name().startswith(NAT_NAME):
             ours += [str(subnet.network) for subnet in subnets_of(root) if active]
             continue

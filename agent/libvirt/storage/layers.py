@@ -15,7 +15,9 @@ from lxml import etree
 from msgspec import Struct
 
 from agent.libvirt.connection import UNREADABLE
+from agent.libvirt.removed import POOL, unless_removed
 from agent.libvirt.storage import volumes
+from agent.libvirt.storage.temporary_pools import is_temporary
 from agent.libvirt.xml.domain import parse_xml
 
 # The volumes of all other types are block devices, or on other machines.
@@ -44,8 +46,13 @@ class Layer(Struct, frozen=True, kw_only=True):
 
 
 def list_pools(connection: libvirt.virConnect) -> dict[str, PoolPlace]:
-    """Return all of libvirt's pools, by name."""
-    return {pool.name(): _place_of(pool) for pool in connection.listAllStoragePools(0)}
+    """Return libvirt's pools by name, without the agent's temporary ones."""
+    found = {}
+    for pool in connection.listAllStoragePools(0):
+        with unless_removed(POOL):
+            if not is_temporary(pool.name()):
+                found[pool.name()] = _place_of(pool)
+    return found
 
 
 def read_layers(connection: libvirt.virConnect, pool: str, *, refresh: bool) -> dict[str, Layer]:

@@ -10,6 +10,14 @@ import libvirt
 
 from agent.libvirt.storage import volumes
 
+# The names of the agent's pools that exist only for one call; a TPM's ends with its VM's UUID.
+UEFI_POOL, TPM_POOL = "novacron-uefi", "novacron-tpm-"
+LOGS_POOL, HEADER_POOL = "novacron-qemu-logs", "novacron-looks"
+
+
+def is_temporary(name: str) -> bool:
+    return name in (UEFI_POOL, LOGS_POOL, HEADER_POOL) or name.startswith(TPM_POOL)
+
 
 @contextmanager
 def directory_as_pool(

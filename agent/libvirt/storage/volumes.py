@@ -19,6 +19,7 @@ import libvirt
 from lxml import etree
 from msgspec import Struct
 
+from agent.libvirt.removed import VOLUME, is_file_error, unless_removed
 from agent.libvirt.storage.streams import download, upload
 from agent.libvirt.storage.thin_volumes import real_space
 from agent.libvirt.storage.unlink import is_unlink_denied, unlink_as_root
@@ -36,7 +37,6 @@ SEED_SUFFIX = ".seed.iso"
 
 # libvirt returns the second code for a file that it did not know of.
 _THERE_ALREADY = (libvirt.VIR_ERR_STORAGE_VOL_EXIST, libvirt.VIR_ERR_OPERATION_INVALID)
-_NO_SUCH_FILE = (libvirt.VIR_ERR_SYSTEM_ERROR, libvirt.VIR_FROM_STORAGE, errno.ENOENT)
 
 # Where the header of a qcow2 file has the size of the disk, and in how many bytes.
 _SIZE_AT = 24
@@ -246,22 +246,14 @@ def volumes_of(pool: libvirt.virStoragePool) -> Iterator[tuple[str, libvirt.virS
 
 def described(volume: libvirt.virStorageVol) -> etree._Element | None:
     """Return the XML of a listed volume; None if it has been deleted since."""
-    with unless_deleted():
-        return etree.fromstring(volume.XMLDesc(0))
+    with unless_removed(VOLUME):
+        try:
+            return etree.fromstring(volume.XMLDesc(0))
+        except libvirt.libvirtError as error:
+            if not _is_stale(error):
+                raise
+            return etree.fromstring(volume.XMLDesc(0))
     return None
-
-
-@contextlib.contextmanager
-def unless_deleted() -> Iterator[None]:
-    """Skip the reading of a listed volume whose file another node or tool has deleted since."""
-    try:
-        yield
-    except libvirt.libvirtError as error:
-        code, origin = error.get_error_code(), error.get_error_domain()
-        # The file may also go between libvirt's lstat and open.
-        is_late = (code, origin, error.get_int1()) == _NO_SUCH_FILE
-        if code != libvirt.VIR_ERR_NO_STORAGE_VOL and not is_late:
-            raise
 
 
 def delete_console_log(connection: libvirt.virConnect, pool: str, domain_name: str) -> None:
@@ -416,14 +408,22 @@ def refresh(pool: libvirt.virStoragePool) -> None:
     try:
         pool.refresh(0)
     except libvirt.libvirtError as error:
-        # libvirt stops a pool whose files cannot be read.
+        # libvirt stops a pool whose files cannot be read. Its start reads them again.
+        if _is_stale(error) and not pool.isActive():
+            _start(pool)
+            return
         if error.get_error_code() != libvirt.VIR_ERR_INTERNAL_ERROR or not pool.isActive():
             raise
         raise PoolAtWork(str(error)) from error
 
 
+def _is_stale(error: libvirt.libvirtError) -> bool:
+    """NFS says this of a file that another node has just deleted, but also of a lost export."""
+    return is_file_error(error, errno.ESTALE)
+
+
 def known_volume(pool: libvirt.virStoragePool, name: str) -> libvirt.virStorageVol | None:
-    with unless_deleted():
+    with unless_removed(VOLUME):
         volume = pool.storageVolLookupByName(name)
         volume.info()  # Only a call that reads the file notices its deletion.
         return volume
