@@ -244,15 +244,19 @@ class DriftGuard:
     ) -> None:
         """Raise DiskElsewhere for overlays of the VM's files if no definition names the latest
         file.
+
+        If the guest ran here, another tool has undefined its domain, so every pool must answer.
         """
-        above = volume_above(wanted, await self._contents(directories, _tops(wanted)))
+        ran_here = self._fence.facts(desired.vm_id).ran_change >= 0
+        pools = await self._contents(directories, _tops(wanted), skips_silent=not ran_here)
+        above = volume_above(wanted, pools)
         if above is None:
             return
         disk, file = above
         raise _undefined(desired, disk, directories, f"{directories[file.pool]}/{file.name}")
 
     async def _contents(
-        self, pools: Iterable[str], near: Collection[str]
+        self, pools: Iterable[str], near: Collection[str], *, skips_silent: bool = True
     ) -> dict[str, PoolVolumes]:
         """Return the volumes of the node's pools, except those that do not answer."""
         contents: dict[str, PoolVolumes] = {}
@@ -260,7 +264,8 @@ class DriftGuard:
             try:
                 contents[pool] = await self._disks.content(pool, near)
             except PoolSilent:
-                continue
+                if not skips_silent:
+                    raise
             except HypervisorUnavailable:
                 raise
             except HypervisorError:

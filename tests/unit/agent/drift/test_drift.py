@@ -24,6 +24,7 @@ from agent.hypervisor.disk_plan import AttachedDisk, PoolVolumes, WantedDisk, me
 from agent.libvirt.xml.domain import parse_xml
 from agent.storage.disk_steps import DETACH_TIMEOUT_S
 from agent.vm.reconciler import RESYNC_PERIOD_S
+from shared.errors import PoolSilent
 from shared.messages.protocol import Intent, VmReport
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, NatFacts, PoolFile, Port
@@ -258,6 +259,31 @@ async def test_a_domain_that_was_undefined_does_not_hide_an_overlay() -> None:
         assert report.fault is not None
         assert "/default/vm-1-root.bak" in report.fault.detail
         await it.driver.delete_volume("default", "vm-1-root.bak")
+        assert (await it.later()).power is ObservedPower.RUNNING
+
+
+@pytest.mark.parametrize("ran_here", [False, True])
+async def test_a_domain_that_was_undefined_waits_for_every_pool(
+    monkeypatch: pytest.MonkeyPatch, ran_here: bool
+) -> None:
+    async with node() as it:
+        content = it.driver.disks.content
+
+        async def without_shared(pool: str, *near: Any) -> PoolVolumes:
+            if pool == "shared":
+                raise PoolSilent("it does not respond")
+            return await content(pool, *near)
+
+        await it.driver.ensure_volume("default", ROOT, 1)
+        if ran_here:
+            await it.wants(**GIVEN)
+            it.state.guest_powers_off(VM)
+            del it.state.domains[VM]
+        with monkeypatch.context() as patch:
+            patch.setattr(it.driver.disks, "content", without_shared)
+            await it.wants(revision=11, generation=2, **GIVEN)
+            assert (VM in it.state.domains) is not ran_here
+        await asyncio.sleep(RESYNC_PERIOD_S)
         assert (await it.later()).power is ObservedPower.RUNNING
 
 
