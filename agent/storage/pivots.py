@@ -33,7 +33,7 @@ from agent.storage.disk_following import SWITCH_BYTES_MAX
 from shared.derived.disk_merges import after_pivot
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import all_files, disk_of_file, names_volume
-from shared.errors import DiskMissing, HypervisorError, PoolSilent
+from shared.errors import DiskMissing, HypervisorError, HypervisorUnavailable, PoolSilent
 from shared.messages.protocol import Desired, Intent
 from shared.messages.queries import Query
 from shared.model import ObservedPower
@@ -183,8 +183,8 @@ class Pivots:
             await resuming.acquire()
         facts = self._fence.facts(vm_id).pivot
         try:
-            if desired.intent is Intent.LEAVE and facts is not None:
-                await self._delete_old_again(facts)
+            if desired.intent is Intent.LEAVE:
+                await self.delete_old_again(vm_id)
             if desired.intent in (Intent.LEAVE, Intent.RECEIVE):
                 return desired  # the files are another node's
             if facts is not None and not facts.is_clean and facts.pivot != pivot:
@@ -204,6 +204,9 @@ class Pivots:
     async def answer(self, query: Query) -> bytes:
         """Conclude the pivot of a detached volume by its files. Raises HypervisorError."""
         pivot = unpack(query.payload, DiskPivot)
+        for facts in self._fence.vms():
+            if facts.pivot is not None and facts.pivot.pivot.new == pivot.new:
+                await self.delete_old_again(facts.vm_id)
         volumes = await self._disks.content(pivot.pool)
         _check_has_files(pivot, volumes)
         is_made = was_made(pivot, volumes, ())
@@ -212,19 +215,27 @@ class Pivots:
             raise HypervisorError(kept[0])
         return pack(is_made)
 
-    async def _delete_old_again(self, facts: PivotFacts) -> None:
+    async def delete_old_again(self, vm_id: str) -> None:
         """Make the files tell what the fence does, before that is forgotten.
 
-        A power loss can undo the deletion of the old file, which only shared pools sync.
+        A power loss can undo the deletion of the old file, which only shared pools sync. Raises
+        HypervisorError.
         """
-        pivot = facts.pivot
-        if not facts.is_made or pivot.is_overlay:
+        facts = self._fence.facts(vm_id).pivot
+        if facts is None or not facts.is_made or facts.pivot.is_overlay:
             return
-        pools = (await self._hypervisor.facts()).pools
-        if any(pool.name == pivot.pool and not pool.shared for pool in pools):
+        pivot = facts.pivot
+        is_shared = {pool.name: pool.shared for pool in (await self._hypervisor.facts()).pools}
+        if is_shared.get(pivot.pool):
+            return
+        try:  # The facts lack a local pool that has not answered yet, and one that was removed.
             volumes = await self._hypervisor.volumes(pivot.pool)
-            if pivot.new in volumes and pivot.old in volumes:
-                await self._hypervisor.delete_volume(pivot.pool, pivot.old)
+        except HypervisorError as error:
+            if pivot.pool in is_shared or isinstance(error, HypervisorUnavailable):
+                raise
+            return
+        if pivot.new in volumes and pivot.old in volumes:
+            await self._hypervisor.delete_volume(pivot.pool, pivot.old)
 
     async def _advance(self, desired: Desired, pivot: DiskPivot) -> bool:
         """Take the next steps; return True while the copy runs, and False to conclude."""

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 
 import pytest
 
 from agent.simulated.disks import SimulatedDisks
+from agent.simulated.driver import SimulatedDriver
 from agent.storage import directory_merges
 from agent.storage.pivots import Pivots
 from agent.vm.reporter import VmReporter
@@ -23,7 +25,7 @@ from controlplane.services.vm.volumes import (
     delete_volume,
 )
 from shared.derived.states import VmAction
-from shared.errors import StateConflict
+from shared.errors import PoolSilent, StateConflict
 from shared.model import ObservedPower, Power
 from tests.sim.bench import Bench
 from tests.sim.components.node import SHARED_POOL
@@ -127,6 +129,27 @@ def test_next_vm_gets_the_file_that_the_guest_wrote_to(pool, end):
         await succeeds(bench, await call(bench, attach_volume, "data", AttachOrder(vm=HEIR)))
         await succeeds(bench, await call(bench, take_snapshot, HEIR, NewSnapshot(name="next")))
         assert contents(node(bench, HEIR), vm(bench, HEIR))["data"] == data
+
+    run(story, with_vm=False)
+
+
+@pytest.mark.parametrize("failures", [1, 6])
+def test_pool_that_is_read_late_still_gives_the_file_that_the_guest_wrote_to(failures, monkeypatch):
+    async def story(bench: Bench) -> None:
+        lost, data = await delete_during_pivot(bench, LOCAL, "deletion undone")
+        volumes, calls = SimulatedDriver.volumes, itertools.count()
+
+        async def late(self, pool):
+            if next(calls) < failures:
+                raise PoolSilent("it is not mounted")
+            return await volumes(self, pool)
+
+        monkeypatch.setattr(SimulatedDriver, "volumes", late)
+        lost.boot()
+        await bench.until(lambda: volume_of(bench).pivot is None, 120)
+
+        await succeeds(bench, await call(bench, attach_volume, "data", AttachOrder(vm=HEIR)))
+        assert contents(lost, vm(bench, HEIR))["data"] == data
 
     run(story, with_vm=False)
 
