@@ -264,6 +264,11 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         elif power is Power.STOPPED:
             power = Power.PAUSED
         chains = place.seen.sighting.disks
+        is_vouched = self.copy is not None and is_newer(self.copy, vm, place.seen.node_name)
+        if vm.disks.snapshots and not (chains or is_vouched):
+            why = f"its snapshots cannot be checked: {place.seen.node_name} cannot read its disks"
+            self._hold(transaction, vm, f"{why} from QEMU")
+            return
         if self.copy is not None:
             node = transaction.node(place.seen.node_id)
             vm = with_copied_disks(transaction, vm, self.copy, node, chains) if chains else vm

@@ -50,15 +50,15 @@ class Story(CoreWorld):
         self.apply(DeleteSnapshot(vm_id=self.vm_id, snapshot_id=snapshot_id, by=USER))
         made(self, self.vm_id)
 
-    def restore(self, copy, guest=(), **more):
+    def restore(self, copy, guest=None, **more):
         """Settle the backup's VM, found stopped unless its ``guest`` has files; return its
         snapshots' files by their numbers.
         """
         self.state.put(restored_vm(self.backed_up, 1000, self.clock.now()), self.state.revision)
         node, power = self.node(), ObservedPower.STOPPED
         sighting = Sighting(vm_id=self.vm_id, generation=1, end=EndState.DOWN, power=power)
-        if guest:
-            disks, power = (tuple(map(self.file, guest)),), ObservedPower.RUNNING
+        if guest is not None:
+            disks, power = (tuple(map(self.file, guest)),) * bool(guest), ObservedPower.RUNNING
             sighting = replace(sighting, end=EndState.RUNNING, power=power, disks=disks)
         seen = ReportedDomain(
             node_id=node.id, node_name=node.name, boot_id=node.boot_id, sighting=sighting
@@ -178,6 +178,14 @@ def test_stopped_vm_is_held_while_its_files_are_unknown():
     story = after_restore(Story())
     assert story.restore(None, stored=StoredFiles(fault="no answer")) == AS_RECORDED
     assert "cannot be checked: no answer" in story.vm(story.vm_id).status.unproven.why
+
+
+@pytest.mark.parametrize("has_copy", [False, True])
+def test_running_vm_is_held_while_neither_its_guest_nor_a_copy_shows_its_files(has_copy):
+    story = Story()
+    copy = story.copy() if has_copy else None
+    assert after_restore(story).restore(copy, guest=[]) == AS_RECORDED
+    assert (story.vm(story.vm_id).status.unproven is None) is has_copy
 
 
 def test_overlay_of_a_merge_gets_no_recovered_snapshot():
