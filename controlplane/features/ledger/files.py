@@ -155,7 +155,12 @@ class OwnFiles:
                     raise Unavailable(f"cannot delete an old ledger file: {error}") from error
 
     def _write(self, file: DayFile) -> None:
-        other = self._stored(file.day)
+        try:
+            other = decoded(file.day, self._files.read(file.day))
+        except OSError as error:
+            log.warning("the ledger file for %s is moved aside, unread: %s", file.day, error)
+            self._files.set_aside(file.day, f"unread-{file.digest[:4].hex()}")
+            other = None
         if other is not None and other.digest != file.digest:
             # A restored cluster has closed the day again, and this may be the better account of it.
             log.warning(

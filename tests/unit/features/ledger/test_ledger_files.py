@@ -1,6 +1,7 @@
 """The ledger's files outlast lost leaders, damaged and full disks, and restores."""
 
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 from msgspec.structs import replace
@@ -12,7 +13,7 @@ from controlplane.features.backups.reconcilers import archived_files
 from controlplane.features.backups.reconcilers.archived_files import BackUpLedger
 from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL
 from controlplane.features.ledger.checks import check_ledger
-from controlplane.features.ledger.files import LedgerFolder
+from controlplane.features.ledger.files import LedgerFolder, OwnFiles
 from controlplane.ports.ledger import LedgerReader
 from controlplane.reconcilers.cluster.history import ForgetHistory
 from shared.errors import NotFound, Unavailable
@@ -230,6 +231,17 @@ async def test_a_file_that_a_restored_cluster_has_closed_again_is_set_aside(worl
 
     assert len(list(tmp_path.glob("*.replaced"))) == 3
     assert {each: away.files.read(each) for each in away.files.days()} == world.b.files.files
+
+
+async def test_a_file_that_cannot_be_read_is_not_overwritten(world, tmp_path, monkeypatch):
+    first = min(world.a.files.files)
+    (folder := LedgerFolder(tmp_path)).write(first, b"original")
+    monkeypatch.setattr(folder, "read", Mock(side_effect=PermissionError()))
+
+    OwnFiles(folder).put(OwnFiles(world.a.files).get(first))
+
+    assert [path.read_bytes() for path in tmp_path.glob("*.replaced")] == [b"original"]
+    assert LedgerFolder(tmp_path).read(first) == world.a.files.read(first)
 
 
 def is_late(entry):
