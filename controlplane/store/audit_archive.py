@@ -17,6 +17,7 @@ from bisect import bisect_right
 from collections.abc import Callable, Sequence
 from datetime import datetime
 from functools import partial
+from itertools import pairwise
 from pathlib import Path
 from typing import Protocol
 
@@ -173,6 +174,10 @@ class AuditArchive:
                 member.size, member.mode = len(data), _MODE
                 archive.addfile(member, io.BytesIO(data))
         return packed.getvalue()
+
+    def has_gap(self, first: int) -> bool:
+        """Return whether a file lacks records between its others. Raises like ``packed``."""
+        return any(after.previous > one.seq for one, after in pairwise(self.read(first).records))
 
     def add(self, records: Sequence[AuditRecord]) -> None:
         """Add records, oldest first, and return once they are on the disk.

@@ -146,6 +146,10 @@ class History:
         assert self._archive is not None, "it has files"
         return await self._in_thread(partial(self._archive.packed, first))
 
+    async def archive_file_has_gap(self, first: int) -> bool:
+        assert self._archive is not None, "it has files"
+        return await self._in_thread(partial(self._archive.has_gap, first))
+
     async def segment(self, after: int, until: int, limit: int) -> tuple[HistoryEntry, ...]:
         """Return the oldest entries in (``after``, ``until``], up to the first gap among them."""
         return await self._in_thread(lambda: self._segment(after, until, limit))

@@ -19,10 +19,12 @@ from controlplane.features.backups.reconcilers.archived_files import (
     BackUpAuditArchive,
     BackUpLedger,
 )
+from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL
 from controlplane.features.ledger.files import LedgerFolder
 from controlplane.store import audit_archive
 from controlplane.store.audit_archive import AuditArchive
 from controlplane.store.history import History
+from shared.errors import NotFound
 from shared.messages.vault import (
     Accepted,
     FileRead,
@@ -152,6 +154,22 @@ async def test_the_audit_archive_is_sent_once_and_comes_back_as_the_manual_says(
     await asyncio.to_thread(extract_as_in, "audit.md", place, passphrase)
     back = AuditArchive(place / "audit")
     assert [record for first in back.firsts() for record in back.read(first).records] == [*records]
+
+
+@pytest.mark.parametrize(("lacks", "keep"), [(0, 1), (3, KEEP_ALL)])
+async def test_an_audit_file_with_a_gap_displaces_no_other(place: Path, lacks, keep) -> None:
+    it, archive, sent = OwnBackups(), AuditArchive(place / "audit"), list[int]()
+    await it.plan("used")
+    archive.add([record for record in chain(range(1, 6)) if record.seq != lacks])
+
+    async def call(_: Vault, request: VaultRequest, limit_s: float = 0) -> None:
+        if not isinstance(request, KeepFile):
+            raise NotFound("the target has another version")
+        sent.append(request.keep)
+
+    term = term_parts(applier=it, state=it.world.state, vaults=call, clock=it.world.clock)
+    await BackUpAuditArchive(term, History(None, inline, archive)).reconcile()
+    assert sent == [keep]
 
 
 async def test_the_ledger_comes_back_as_the_manual_says(place: Path) -> None:

@@ -2,8 +2,8 @@
 
 The control plane's backups have only the recent part of both. Files are sent oldest first, so a
 target that has one has all before it, except those that were unavailable then. Each is a kind of
-its own for the vault: only a later version of the same file displaces it, and a replica that lacks
-old files deletes none.
+its own for the vault: only a later version of the same file, without gaps, displaces it, and a
+replica that lacks old files deletes none.
 """
 
 from __future__ import annotations
@@ -109,6 +109,7 @@ class BackUpAuditArchive(_BackUpFiles[int]):
     async def _request(self, target: BackupTarget, key: int) -> KeepFile | None:
         try:
             data = await self._history.packed_archive_file(key)
+            has_gap = await self._history.archive_file_has_gap(key)
         except RecordUnreadable as error:
             log.error("a file of the audit archive is not backed up: %s", error)
             return None
@@ -118,7 +119,7 @@ class BackUpAuditArchive(_BackUpFiles[int]):
             kind=f"audit-{key:020d}",
             name=f"{_short_digest(data)}.tar",
             data=data,
-            keep=KEEP_ALL if is_held else 1,
+            keep=KEEP_ALL if is_held or has_gap else 1,
         )
 
 
