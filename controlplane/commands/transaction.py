@@ -23,6 +23,7 @@ from controlplane.state.cluster_state import ClusterState
 from shared.derived.vm_properties import (
     nodes_of,
 )
+from shared.errors import AutomationOnHold
 from shared.model import Operation, Record, Term, Vm
 from shared.parts.audit import ChainEnd, FieldChange
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
@@ -123,6 +124,11 @@ class Transaction(RecordView):
                 key = Operation, entry.operation.id
                 if key not in savepoint.changes and self._state.get(*key) is None:
                     yield entry.operation
+
+    def check_readable(self, *kinds: type[Record]) -> None:
+        """Raise AutomationOnHold unless a missing record of these kinds was really deleted."""
+        for kind in filter(self._state.has_unreadable, kinds):
+            raise AutomationOnHold(f"a record of kind {kind.__name__} cannot be read")
 
     def continue_saga(self, saga: Operation) -> None:
         """Make the command a step of a saga, which acts for whoever has begun it."""

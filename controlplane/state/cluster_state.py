@@ -122,6 +122,8 @@ class ClusterState:
     def __init__(self) -> None:
         self.revision = 0
         self.changes = Changes()
+        # Set by the informer: whether etcd has a record of a kind that cannot be decoded.
+        self.has_unreadable: Callable[[type[Record]], bool] = lambda kind: False
         self._first_records = Changes()
         self._tables: dict[type[Record], dict[str, Versioned[Any]]] = {
             kind: {} for kind in (*OTHERS, *RESOURCES)

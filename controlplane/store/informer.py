@@ -69,6 +69,9 @@ class Informer:
         self.leader_key = Changes()
         self.mismatches = 0
         self.unreadable: set[str] = set()
+        state.has_unreadable = lambda kind: any(
+            key.startswith(keys.key_of(kind, "")) for key in self.unreadable
+        )
         # The commit marker's version up to which the state has every commit; None if unknown.
         self._marker_version: int | None = None
         self._reading = Reading(store, state, self.unreadable)

@@ -39,6 +39,7 @@ class ForgetImage(Struct, frozen=True, kw_only=True):
     image_id: str
 
     def decide(self, transaction: Transaction) -> None:
+        transaction.check_readable(Deleted)
         is_kept = transaction.find(KeptImage, self.image_id) is not None
         if is_kept and not _is_needed(transaction, self.image_id):
             transaction.delete(KeptImage, self.image_id)

@@ -137,6 +137,7 @@ class DropLostSeries(Struct, frozen=True, kw_only=True):
     """
 
     def decide(self, transaction: Transaction) -> int:
+        transaction.check_readable(BackupTarget)
         return _drop_lost_series(transaction)
 
 

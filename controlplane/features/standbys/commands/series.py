@@ -147,6 +147,7 @@ class RetireSeries(Struct, frozen=True, kw_only=True):
     seen: tuple[Standby, ...]
 
     def decide(self, transaction: Transaction) -> None:
+        transaction.check_readable(Vm, Node, Standby)
         series = transaction.standby_series_of(self.vm_id)
         vm = transaction.find(Vm, self.vm_id)
         if vm is not None and why_copies_stay(vm, series):
@@ -166,6 +167,7 @@ class ForgetSeries(Struct, frozen=True, kw_only=True):
     series_id: str
 
     def decide(self, transaction: Transaction) -> None:
+        transaction.check_readable(Node)
         series = transaction.find(StandbySeries, self.series_id)
         if series is not None and (series.deleting or transaction.find(Node, series.node) is None):
             delete_series(transaction, series)

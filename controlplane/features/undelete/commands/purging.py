@@ -17,7 +17,9 @@ from shared.messages.deleted import MarkResult
 from shared.parts.deletion import DeletionMark, MarkState
 from shared.parts.expiry import Retention
 from shared.parts.restores import NUMBERS_PER_S
-from shared.records.deleted import Deleted, PurgeCause
+from shared.records.deleted import Deleted, KeptImage, PurgeCause
+from shared.records.identity import Tenant
+from shared.records.images import Image
 
 LEADER = Author("leader")
 _DETAILS = {
@@ -73,6 +75,8 @@ class Purge(Struct, frozen=True, kw_only=True, tag="purge_deleted"):
     cause: PurgeCause = PurgeCause.REQUEST
 
     def decide(self, transaction: Transaction) -> str:
+        if self.cause is PurgeCause.ORPHANED:
+            transaction.check_readable(Tenant, Image, KeptImage)
         epoch, deleted = recovered_epoch(transaction), transaction.find(Deleted, self.item_id)
         if deleted is None:
             raise NotFound(f"{self.item_id} has just been purged or undeleted")

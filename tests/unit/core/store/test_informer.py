@@ -17,6 +17,7 @@ from controlplane.store.port import (
     Put,
     Store,
 )
+from shared.model import Vm
 from shared.records.cluster import Cluster
 from shared.records.identity import ApiKey
 from shared.runtime.codec import pack
@@ -150,6 +151,7 @@ async def test_a_poisoned_record_is_set_aside_and_stopsnothing() -> None:
         await it.commit(Put(poisoned, b"\xc1"), put("key-c"))
         assert await it.seen() == ["key-a", "key-c"]
         assert it.informer.unreadable == {poisoned}
+        assert [it.state.has_unreadable(kind) for kind in (ApiKey, Vm)] == [True, False]
         await it.commit(put("key-b"))
         assert await it.seen() == ["key-a", "key-b", "key-c"]
         assert it.informer.unreadable == set()

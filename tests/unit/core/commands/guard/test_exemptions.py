@@ -1,5 +1,6 @@
 """Tests which changes of records an automatic command may make during a hold."""
 
+import contextlib
 from datetime import timedelta
 
 import pytest
@@ -11,14 +12,18 @@ from controlplane.commands.guard.exemptions import EXEMPTIONS, Case, check_holds
 from controlplane.commands.guard.holds import Hold, HoldCause
 from controlplane.commands.node.lost_nodes import ClearLostNode
 from controlplane.commands.preconditions import Conditional
+from controlplane.commands.resources.kept_images import ForgetImage
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.attempts import PermitStart
 from controlplane.commands.vm.reports import ObserveVms
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
+from controlplane.features.backups.commands.backup_targets import DropLostSeries
 from controlplane.features.maintenance.commands.stages import StopGuests
+from controlplane.features.standbys.commands.series import ForgetSeries, RetireSeries
+from controlplane.features.undelete.commands.purging import Purge
 from controlplane.features.vm_groups.commands.groups import NoteProblem
 from shared.derived.states import VmAction
-from shared.errors import AutomationOnHold
+from shared.errors import AutomationOnHold, StateConflict
 from shared.journals.backups import VerifyJournal
 from shared.journals.fencing import PoolFenceJournal
 from shared.journals.migration import Leftover
@@ -34,8 +39,10 @@ from shared.parts.membership import Membership
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.backups import Backup, BackupMode, BackupSeries, BackupTarget
 from shared.records.cluster import Cluster
-from shared.records.deleted import Deleted, PurgeCause
+from shared.records.deleted import Deleted, KeptImage, PurgeCause
 from shared.records.encryption.tenant_keys import TenantKey
+from shared.records.identity import Tenant
+from shared.records.images import Image
 from shared.records.standbys import Standby, StandbyCopy, StandbySeries
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.vm_groups import VmGroup
@@ -279,6 +286,30 @@ ONLY_AFTER_A_RESTORE = {
 def test_destructive_change_is_refused_during_either_hold(name):
     assert REFUSED[name].is_refused(RESTORE)
     assert REFUSED[name].is_refused(CLOCK)
+
+
+@pytest.mark.parametrize(
+    ("command", "kinds"),
+    [
+        (Purge(item_id="vm-1", by=LEADER, cause=PurgeCause.ORPHANED), {Tenant, Image, KeptImage}),
+        (Purge(item_id="vm-1", by=LEADER), set()),
+        (RetireSeries(vm_id="vm-1", seen=()), {Vm, Node, Standby}),
+        (ForgetSeries(series_id="series-1"), {Node}),
+        (ForgetImage(image_id="image-1"), {Deleted}),
+        (DropLostSeries(), {BackupTarget}),
+    ],
+)
+def test_unreadable_record_is_not_taken_for_a_deleted_one(command, kinds):
+    waits_for = set()
+    for kind in (Tenant, Image, KeptImage, Vm, Node, Standby, Deleted, BackupTarget):
+        world = CoreWorld()
+        world.state.has_unreadable = lambda asked, kind=kind: asked is kind
+        with contextlib.suppress(StateConflict):
+            try:
+                world.apply(command)
+            except AutomationOnHold:
+                waits_for.add(kind)
+    assert waits_for == kinds
 
 
 @pytest.mark.parametrize("name", HARMLESS)
