@@ -167,7 +167,7 @@ class FileUsers:
         """Return the node's files from libvirt.
 
         Raises PoolAtWork while libvirt works in a ``needed`` pool, and HypervisorError if it cannot
-        read one. With ``all_pools``, all of the node's own pools are needed.
+        read one. With ``all_pools``, all of the node's own pools are needed, and all must answer.
         """
         own = self._pools.offered
         # Without ``all_pools``, a pool that does not answer is skipped.
@@ -175,27 +175,30 @@ class FileUsers:
         try:
             async with asyncio.timeout(limit_s):
                 pools = self._listed = await self._pools.ask_all(list_pools)
+            doubtful = set[str]()
         except (TimeoutError, PoolSilent):
             if all_pools:
                 raise
+            # A scan would start a foreign pool that somebody has stopped since.
+            doubtful = self._listed.keys() - {*own, *needed}
             pools = self._listed | {
                 name: PoolPlace(name=name, directory=str(directory), is_active=True)
                 for name in own
                 if (directory := self._pools.directory_of(name)) is not None
             }
         active = {name for name, pool in pools.items() if pool.is_active and pool.directory}
-        layers, whole, unread = dict[str, Layer](), list[str](), list[str]()
-        for name in sorted({*active, *own, *needed}):
+        layers, whole, unread = dict[str, Layer](), list[str](), sorted(active & doubtful)
+        for name in sorted({*active, *own, *needed} - doubtful):
             try:
                 async with asyncio.timeout(None if name in needed else limit_s):
                     found, is_whole = await self._scan(name, wait=all_pools or name in needed)
             except PoolAtWork:
                 raise
-            except (TimeoutError, HypervisorError):
-                if name in needed or (name in own and all_pools):
+            except (TimeoutError, HypervisorError) as error:
+                may_pass = isinstance(error, HypervisorUnavailable)
+                if name in needed or (all_pools and (name in own or may_pass)):
                     raise
                 unread.append(name)
-                layers |= self._overlays.get(name, {})
                 continue
             layers |= found
             self._overlays[name] = {
@@ -205,6 +208,8 @@ class FileUsers:
             }
             if is_whole:
                 whole.append(name)
+        for name in unread:
+            layers |= self._overlays.get(name, {})
         return NodeFiles(
             domains=domains,
             pools=pools,

@@ -207,6 +207,7 @@ async def test_what_does_not_answer_keeps_its_known_uses(
         return await BusyPools().ask_all(work)
 
     async def call(pool: str, _: object) -> dict[str, Layer]:
+        assert not (is_silent and (silent, pool) == ("list of pools", "somebodys"))
         if is_silent and (silent, pool) == ("pool", "somebodys"):
             raise PoolSilent("it hangs")
         below = "/default/a" if (silent, pool) == ("pool", "somebodys") else ""
@@ -231,6 +232,9 @@ async def test_what_does_not_answer_keeps_its_known_uses(
     unknown = {"list of pools": Use.CERTAIN, "pool": Use.OPEN, "domain": Use.LIKELY}[silent]
     found = await users.find([file], "", all_pools=False)
     assert found[file].use is (unknown if is_first_answer else Use.CERTAIN)
+    if silent != "domain":
+        with pytest.raises(PoolSilent):
+            await users.find([file], "", all_pools=True)
 
 
 def test_links_lead_to_one_place(tmp_path: Path) -> None:
