@@ -184,7 +184,7 @@ class Pivots:
         facts = self._fence.facts(vm_id).pivot
         try:
             if desired.intent is Intent.LEAVE:
-                await self.delete_old_again(vm_id)
+                await self.before_leaving(desired)
             if desired.intent in (Intent.LEAVE, Intent.RECEIVE):
                 return desired  # the files are another node's
             if facts is not None and not facts.is_clean and facts.pivot != pivot:
@@ -206,7 +206,7 @@ class Pivots:
         pivot = unpack(query.payload, DiskPivot)
         for facts in self._fence.vms():
             if facts.pivot is not None and facts.pivot.pivot.new == pivot.new:
-                await self.delete_old_again(facts.vm_id)
+                await self._delete_old_again(facts.vm_id)
         volumes = await self._disks.content(pivot.pool)
         _check_has_files(pivot, volumes)
         is_made = was_made(pivot, volumes, ())
@@ -215,7 +215,17 @@ class Pivots:
             raise HypervisorError(kept[0])
         return pack(is_made)
 
-    async def delete_old_again(self, vm_id: str) -> None:
+    async def before_leaving(self, desired: Desired) -> None:
+        """Raise HypervisorError while only the fence may tell the result of a VM's last pivot."""
+        facts = self._fence.facts(desired.vm_id).pivot
+        # The record had the result before it could move the disk to another pool.
+        if facts is not None and not any(
+            disk.name == facts.pivot.disk and disk.pool != facts.pivot.pool
+            for disk in desired.spec.disks
+        ):
+            await self._delete_old_again(desired.vm_id)
+
+    async def _delete_old_again(self, vm_id: str) -> None:
         """Make the files tell what the fence does, before that is forgotten.
 
         A power loss can undo the deletion of the old file, which only shared pools sync. Raises

@@ -519,7 +519,7 @@ class VmReconciler:
         left = desired.intent is Intent.LEAVE and part.settled
         if left:
             try:
-                await self._disks.changes.pivots.delete_old_again(desired.vm_id)
+                await self._disks.changes.pivots.before_leaving(desired)
                 await self._disks.moves.leave(desired)
                 purge = desired.migration is not None and desired.migration.purge
                 left = await self._tpms.discard(desired, purge=purge and not desired.keeps_disks)
