@@ -76,9 +76,13 @@ class FileFetches:
             return False
         if order.files is not None:
             fetch.files.order = replace(fetch.files.order, offer=order.files)
-        if fetch.task.done() and fetch.fault is not None:
+        if not fetch.task.done():
+            return False
+        if crash := "it was cancelled" if fetch.task.cancelled() else fetch.task.exception():
+            raise HypervisorError(f"the VM's files were not copied: {crash}")
+        if fetch.fault is not None:
             raise fetch.fault
-        return fetch.task.done()
+        return True
 
     async def have_cds(self, desired: Desired) -> bool:
         """Return whether the images in a VM's CD drives are here; else the VM is woken."""

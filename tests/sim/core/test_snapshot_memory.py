@@ -5,11 +5,13 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Awaitable, Callable
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 from msgspec.structs import replace
 
 from agent.fence import Fence
+from agent.files.fetcher import FileFetcher
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.memory_files import SimulatedMemory
 from controlplane.commands.vm.vm_patch import SpecPatch
@@ -413,7 +415,7 @@ def test_fence_has_the_revert_before_the_guest_runs(monkeypatch: pytest.MonkeyPa
 
 
 async def _migrate(bench: StandbyBench) -> None:
-    assert (await bench.migrate()).error is None
+    await bench.succeeds(bench.migrate())
 
 
 async def _migrate_stopped(bench: StandbyBench) -> None:
@@ -429,6 +431,18 @@ def _move_to(pool: str) -> Callable[[StandbyBench], Awaitable[None]]:
         await bench.succeeds(move_disk(bench.cluster.context(), ADMIN, NAME, "root", order))
 
     return move
+
+
+def test_memory_stays_if_its_copy_crashes(monkeypatch: pytest.MonkeyPatch) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await saved(bench, ON_CEPH, "default")
+        crash = AsyncMock(side_effect=OSError("Too many open files"))
+        monkeypatch.setattr(FileFetcher, "run", crash)
+        assert "open files" in await error_of(bench, await bench.migrate())
+        await bench.settled()
+        await assert_resumes(bench)
+
+    run(story)
 
 
 @pytest.mark.parametrize(
