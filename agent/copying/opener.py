@@ -20,6 +20,10 @@ class Missing(CopyFault):
     """The file does not exist."""
 
 
+class CallFailed(CopyFault):
+    """The unit has admitted the request, and a system call for it has failed."""
+
+
 class Opener:
     """One connection. Its methods raise CopyFault, with the file's name and the reason."""
 
@@ -46,7 +50,8 @@ class Opener:
         if not data:
             raise Interrupted("novacron-files.socket closed the connection: see its journal")
         if error_word := (answer := json.loads(data)).get("error"):
-            kind = {"missing": Missing, "busy": Interrupted}.get(error_word, CopyFault)
+            kinds = {"missing": Missing, "busy": Interrupted, "failed": CallFailed}
+            kind = kinds.get(error_word, CopyFault)
             raise kind(f"volume {Path(path).name!r} cannot be opened: {answer['reason']}")
         if not descriptors and verb != "flush":
             raise CopyFault(f"volume {Path(path).name!r} cannot be opened: too many open files")

@@ -7,6 +7,7 @@ empty one itself, into a raw volume.
 from __future__ import annotations
 
 import contextlib
+import errno
 import os
 from collections.abc import Awaitable, Callable, Iterator
 from pathlib import Path
@@ -77,9 +78,13 @@ def write_volume(
             found.createXML(xml, 0)
         volume = found.storageVolLookupByName(name)
         upload(connection, volume, PAGE_BYTES, [data[PAGE_BYTES : _end_of(data)]])
-        flush(volume.path())
-        upload(connection, volume, 0, [data[:PAGE_BYTES]])
-        flush(volume.path())
+        try:
+            flush(volume.path())
+            upload(connection, volume, 0, [data[:PAGE_BYTES]])
+            flush(volume.path())
+        except _NotFlushed:
+            volumes.delete(found, volume)  # The page cache would show it as complete.
+            raise
     with contextlib.suppress(PoolAtWork):
         volumes.refresh(found)  # libvirt takes the file for a raw one until it has read it again
 
@@ -100,10 +105,14 @@ def is_unfinished(volume: libvirt.virStorageVol) -> bool:
     return not any(OpenVolume(volume.connect(), volume).read(0, PAGE_BYTES))
 
 
+class _NotFlushed(HypervisorError):
+    """The storage has not taken a volume's data."""
+
+
 @contextlib.contextmanager
 def _flushing(files_socket: Path | None) -> Iterator[Callable[[str], None]]:
     """Yield what flushes a file. libvirt has no call for it, and the agent may not open it."""
-    from agent.copying.opener import connected
+    from agent.copying.opener import CallFailed, connected
     from agent.copying.wire import CopyFault, Interrupted
 
     with contextlib.ExitStack() as stack:
@@ -114,9 +123,14 @@ def _flushing(files_socket: Path | None) -> Iterator[Callable[[str], None]]:
 
         def flush(path: str) -> None:
             with contextlib.suppress(CopyFault, Interrupted):  # as for a pool behind a link
-                if opener is not None:
-                    opener.flush(path)
-                    return
+                try:
+                    if opener is not None:
+                        opener.flush(path)
+                        return
+                except CallFailed as error:
+                    # sync reports no error, and the header has the only copy of the file's key.
+                    if os.strerror(errno.EACCES) not in str(error):  # as with root_squash
+                        raise _NotFlushed(f"a new volume cannot be flushed: {error}") from error
             os.sync()
 
         yield flush
