@@ -82,7 +82,9 @@ class Children:
                 self._unread[folder] = f"{key} could not be checked: {error.message}"
             elif os.path.basename(folder) == SNAPSHOT_FOLDER:
                 self._unread[os.path.dirname(folder)] = error.message
-            elif "cannot be read" in error.message and not format_by_suffix(key):
+            elif "cannot be read" in error.message and (
+                not format_by_suffix(key) or _file_name(key).count(".") > 1
+            ):
                 self._unread_beside[_stem(key)] = error.message
             return "", by_name
         return own, parents | by_name

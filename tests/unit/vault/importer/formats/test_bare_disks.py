@@ -136,9 +136,10 @@ def test_path_of_a_parent_counts_before_a_nearer_disk_of_its_name(root: Path, ra
     )
 
 
-def test_unreadable_file_with_the_name_of_a_disk_may_be_its_child(root: Path, raw: Path) -> None:
+@pytest.mark.parametrize("name", ["web.snap1", "web.snap1.qcow2"])
+def test_unreadable_file_with_the_name_of_a_disk_may_be_its_child(root, raw, name) -> None:
     make_disk(raw, root / "web", "qcow2")
-    (root / "web.snap1").symlink_to("web.snap1")
+    (root / name).symlink_to(name)
 
     assert "may have snapshots" in refusals(root)["web.qcow2"]
 
