@@ -131,7 +131,7 @@ class DiskChanges:
 
     def forget(self, vm_id: str) -> None:
         self._outcomes.pop(vm_id, None)
-        self._steps.clear_detach_deadline(vm_id)
+        self._steps.forget_change(vm_id)
         self._steps.forget_memory(vm_id)
         self.drift.forget(vm_id)
         self.headers.forget(vm_id)
@@ -339,7 +339,7 @@ class DiskChanges:
         retained_files: tuple[str, ...] = (),
         memory_mib: int = 0,
     ) -> None:
-        self._steps.clear_detach_deadline(desired.vm_id)
+        self._steps.forget_change(desired.vm_id)
         # The leader ignores merged files during a change, so the report on its end repeats them.
         merged = self.outcome(desired.vm_id).merged
         self._outcomes[desired.vm_id] = Outcome(

@@ -94,6 +94,8 @@ class DiskSteps:
         self._merged = merged
         self._guard = DriftGuard(disks, fence)
         self._detach_until_s: dict[str, float] = {}
+        # The changes, by VM, with a step that libvirt may execute although it has not answered.
+        self._unanswered: dict[str, int] = {}
         self._memory: MemorySnapshots | None = None
 
     @property
@@ -108,8 +110,9 @@ class DiskSteps:
         if self._memory is not None:
             self._memory.forget(vm_id)
 
-    def clear_detach_deadline(self, vm_id: str) -> None:
+    def forget_change(self, vm_id: str) -> None:
         self._detach_until_s.pop(vm_id, None)
+        self._unanswered.pop(vm_id, None)
 
     async def change_running(self, desired: Desired) -> bool:
         """Change a running guest's disks; return False while a detach or a merge is awaited."""
@@ -123,6 +126,7 @@ class DiskSteps:
                     desired.domain_name, desired.generation, target, disk.limits
                 )
             step = next_step_running(wanted, attached)
+            self._unanswered.pop(desired.vm_id, None)
             if step is None:
                 return True
             check(desired, found, runs=True)
@@ -137,6 +141,7 @@ class DiskSteps:
                 if not await self._apply(desired, step):
                     return False
             except HypervisorUnavailable:
+                self._unanswered[desired.vm_id] = desired.disks.change
                 raise
             except HypervisorError as error:
                 # libvirt also reports failure for a completed snapshot if the guest does not thaw.
@@ -211,6 +216,8 @@ class DiskSteps:
 
     async def may_be_applied(self, desired: Desired, *, runs: bool) -> bool:
         """Return whether a failed change may have taken effect, and so must not be refused."""
+        if runs and self._unanswered.get(desired.vm_id) == desired.disks.change:
+            return True
         new = {file.name for file in new_files(desired.vm_id, desired.spec, desired.disks)}
         wanted = wanted_disks(desired.vm_id, desired.spec, desired.disks)
         new |= {followed.new.name for followed in followed_disks(wanted, desired.disks)}

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 
 from agent.hypervisor.disk_plan import AttachedDisk
-from shared.errors import HypervisorError
+from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
@@ -191,6 +192,34 @@ async def test_a_change_is_not_refused_because_nobody_can_look_at_it(
         assert {each.disk_fault for each in it.reports} == {None}
         assert it.reports[-1].disk_change == 1
         assert begun == ["once", "looked at"]
+
+
+@pytest.mark.parametrize("call", ["definitions", "attached", "content"])
+async def test_growth_that_timed_out_is_not_refused_while_qemu_hangs(call, monkeypatch) -> None:
+    """libvirt completes it later, and the disk would be larger than its record."""
+    async with node() as it:
+        await it.wants(**GIVEN | {"has_run": False})
+        resize, read = it.driver.disks.resize, getattr(it.driver.disks, call)
+        pending, grown = [], []
+
+        async def time_out(*arguments: Any) -> None:
+            pending.append(arguments)
+            raise HypervisorUnavailable("libvirt has not answered")
+
+        async def hang(*arguments: Any) -> Any:
+            if pending:
+                grown.append(await resize(*pending.pop()))
+                raise HypervisorError("its QEMU does not respond to libvirt")
+            return await read(*arguments)
+
+        monkeypatch.setattr(it.driver.disks, "resize", time_out)
+        monkeypatch.setattr(it.driver.disks, call, hang)
+        larger = spec(disks=(DiskSpec(name="root", size_gib=20),))
+        change = {"spec": larger, "disks": DiskState(change=1), "disks_change": True}
+        await it.wants(revision=11, **GIVEN | change)
+        await asyncio.sleep(60)
+        assert {report.disk_fault for report in it.reports} == {None}
+        assert (it.reports[-1].disk_change, len(grown)) == (1, 1)
 
 
 async def test_removing_a_vm_makes_and_keeps_the_volume_that_it_was_to_get() -> None:
