@@ -7,6 +7,7 @@ that the Ansible roles use, and copied again after each change of its packages.
 from __future__ import annotations
 
 import hashlib
+import os
 import shutil
 import stat
 import sys
@@ -15,6 +16,7 @@ from pathlib import Path
 
 import standalone
 from controlplane.cli.core.errors import CliError
+from shared.runtime.durable_files import sync_directory
 from shared.version import VERSION
 
 PLACE = Path("/opt/novacron") / VERSION / "up"
@@ -63,10 +65,12 @@ def _copy(prefix: Path, mark: str, version: str) -> None:
     for script in (draft / "bin" / name for name in SCRIPTS):
         script.write_text(script.read_text().replace(str(prefix), str(PLACE)))
     (draft / mark).write_text(version)
+    os.sync()  # After a power loss, empty modules would pass for a complete copy.
     for directory in (PLACE.parent, PLACE.parent.parent):
         directory.chmod(0o755)
     shutil.rmtree(PLACE, ignore_errors=True)
     draft.rename(PLACE)
+    sync_directory(PLACE.parent)
 
 
 def _digest() -> str:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import os
 import shutil
 import subprocess
 from pathlib import Path
@@ -50,9 +51,11 @@ def back_up(client: Client, cluster: ClusterView | None) -> Path:
     shutil.rmtree(copy, ignore_errors=True)
     units.systemctl("stop", units.MEMBER)
     try:
-        return shutil.copytree(SYSTEM.member_dir, copy)
+        shutil.copytree(SYSTEM.member_dir, copy)
     finally:
         units.systemctl("start", "--no-block", units.MEMBER)
+    os.sync()
+    return copy
 
 
 def check_upgrade(cluster: ClusterView | None) -> None:

@@ -18,6 +18,7 @@ from pathlib import Path
 from typing import Any, NamedTuple
 
 from shared.errors import FieldError, NotFound, NovacronError, ValidationFailed
+from shared.runtime.durable_files import flush
 from shared.text.text_files import read_given
 from vault.engine.order_types import Access, ExtractOrder, Order
 from vault.engines import Engines
@@ -248,3 +249,4 @@ def _write(output: str, name: str, data: bytes) -> None:
     place = Path(output) / name if Path(output).is_dir() else Path(output)
     with os.fdopen(_new(place), "wb") as file:
         file.write(data)
+        flush(file)

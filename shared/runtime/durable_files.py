@@ -7,7 +7,9 @@ from __future__ import annotations
 import contextlib
 import os
 import secrets
+import stat
 from pathlib import Path
+from typing import BinaryIO
 
 
 def write_new(path: Path, data: bytes, mode: int) -> None:
@@ -40,6 +42,14 @@ def replace_text(path: Path, text: str, mode: int) -> None:
     replace(path, text.encode("ascii"), mode, owner_uid=owner_uid)
 
 
+def flush(file: BinaryIO) -> None:
+    """Make what was written to a file or a block device survive a power failure."""
+    file.flush()
+    mode = os.fstat(file.fileno()).st_mode
+    if stat.S_ISREG(mode) or stat.S_ISBLK(mode):
+        os.fsync(file.fileno())
+
+
 def sync_directory(path: Path) -> None:
     """Sync a directory, so that its file names survive a power failure."""
     descriptor = os.open(path, os.O_RDONLY | os.O_DIRECTORY)
@@ -58,8 +68,7 @@ def _draft(path: Path, data: bytes, mode: int, owner_uid: int) -> Path:
             if owner_uid != -1:  # even a call without a change is forbidden to a confined service
                 os.fchown(file.fileno(), owner_uid, -1)
             file.write(data)
-            file.flush()
-            os.fsync(file.fileno())
+            flush(file)
     except BaseException:
         draft.unlink()
         raise

@@ -39,17 +39,25 @@ def disk(vault: VaultProcess, directory: Path) -> Path:
 
 
 def command(
-    directory: Path, name: str, *words: str, target: str = "backups"
+    directory: Path, name: str, *words: str, target: str = "backups", under: tuple[str, ...] = ()
 ) -> subprocess.CompletedProcess[bytes]:
     secret = ("--passphrase-file", str(directory / "words"))
     program = (sys.executable, "-m", "vault", name, str(directory / target), *secret, *words)
-    return subprocess.run(program, cwd=ROOT, capture_output=True, check=False)
+    return subprocess.run((*under, *program), cwd=ROOT, capture_output=True, check=False)
 
 
 def test_ls_shows_what_a_target_has(directory: Path, disk: Path) -> None:
     lines = command(directory, "ls").stdout.decode().splitlines()
     assert lines[1].split()[:3] == ["vm-1", "web-1", "backup-1"]
     assert lines[2] == "file cell/records"
+
+
+def test_extract_flushes_its_files(directory: Path, disk: Path, tmp_path: Path) -> None:
+    trace = ("strace", "-fy", "--seccomp-bpf", "-e", "trace=fsync")
+    done = command(directory, "extract", "web-1", "--output", str(tmp_path), under=trace)
+    files = list(tmp_path.iterdir())
+    assert len(files) > 1, done.stderr
+    assert [file for file in files if f"<{file}>)".encode() not in done.stderr] == []
 
 
 def test_extract_writes_equal_and_thin_files(directory: Path, disk: Path) -> None:

@@ -11,6 +11,7 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from shared.runtime.durable_files import flush
 from vault.bucket.fault import Fault
 from vault.bucket.manifest import (
     HEAD_BYTES_MAX,
@@ -47,7 +48,7 @@ def write_durably(path: Path, data: bytes) -> None:
     draft = path.with_name(f".{path.name}.draft")
     with draft.open("wb") as file:
         file.write(data)
-        os.fsync(file.fileno())
+        flush(file)
     draft.replace(path)
     sync(path.parent)
 

@@ -18,6 +18,7 @@ from borg.helpers import IntegrityError
 from borg.item import ChunkListEntry
 from borg.repository import Repository
 
+from shared.runtime import durable_files
 from vault.engine.faults import Fault
 from vault.engine.repositories import TARGET, Opened
 from vault.engine.settings import settings
@@ -102,9 +103,8 @@ def note(
 
 def _write(path: Path, chunks: Set[bytes]) -> None:
     if chunks:
-        draft = path.with_suffix(".draft")
-        draft.write_text("".join(f"{chunk.hex()}\n" for chunk in sorted(chunks)))
-        draft.replace(path)
+        lines = "".join(f"{chunk.hex()}\n" for chunk in sorted(chunks))
+        durable_files.replace(path, lines.encode(), 0o600)
     else:
         path.unlink(missing_ok=True)
 

@@ -9,6 +9,7 @@ import threading
 from collections.abc import Iterator, Sequence
 from typing import Any, BinaryIO
 
+from shared.runtime.durable_files import flush
 from vault.engine import archives
 from vault.engine.disks import ArchivedDisk, DamagedDisk
 from vault.engine.faults import Fault
@@ -124,6 +125,7 @@ def extract(place: Place, order: ExtractOrder, outputs: Sequence[BinaryIO]) -> d
             try:
                 with output:
                     write(disk, output)
+                    flush(output)
             except DamagedDisk as error:
                 remedy = "use --allow-damaged to replace the lost parts with zeros"
                 raise Fault("backup_damaged", f"{error.strerror}: {remedy}") from error

@@ -109,6 +109,7 @@ class LibvirtReleases:
                 f"its cloud-init disk {name!r} is missing: stop the VM and start it again, which "
                 "writes that disk"
             )
+        await self._pools.flush(pool, name)  # before the original is deleted
         return str(await self._pools.target(pool) / name)
 
     async def _delete_old_seed(self, definition: DomainDefinition) -> None:

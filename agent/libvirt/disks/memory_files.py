@@ -20,7 +20,7 @@ from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.live.nics import set_link_in
 from agent.libvirt.storage import volumes
 from agent.libvirt.storage.pools import LibvirtPools
-from agent.libvirt.storage.streams import OpenVolume
+from agent.libvirt.storage.streams import NotFlushed, OpenVolume
 from agent.libvirt.xml.saved_domain import xml_for_load
 from shared.errors import DiskLocked, HypervisorError, HypervisorUnavailable
 from shared.parts.attachments import PoolFile
@@ -55,9 +55,8 @@ class LibvirtMemory:
         sizes_gib: Mapping[str, int],
     ) -> None:
         path = await self._path(file)
-        await self._pools.call(
-            file.pool, partial(volumes.delete_volume, pool=file.pool, volume=file.name)
-        )
+        delete = partial(volumes.delete_volume, pool=file.pool, volume=file.name)
+        await self._pools.call(file.pool, delete)
         sources, flags = await self._disks.prepare_overlays(name, generation, overlays, sizes_gib)
         flags &= ~libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_DISK_ONLY
         flags |= libvirt.VIR_DOMAIN_SNAPSHOT_CREATE_LIVE
@@ -79,6 +78,12 @@ class LibvirtMemory:
             # After a failure libvirt resumes the running guest, whose own leases refuse that.
             why = "libvirt's job has failed, as it does in a full pool: read libvirtd's log"
             raise HypervisorError(why) from error
+        try:
+            # libvirt flushes the memory, but not the header that then marks the file as complete.
+            await self._pools.flush(file.pool, file.name)
+        except NotFlushed:
+            await self._pools.call(file.pool, delete)
+            raise
 
     async def progress(self, name: str) -> MemoryProgress | None:
         def read(connection: libvirt.virConnect) -> MemoryProgress | None:

@@ -93,6 +93,8 @@ async def merge_stopped(
         await store.claim(disk.files[-1])  # the commit may have taken long
         check_cancelled(cancelled)
         await link.run_long(bypass)
+        # A helper that hangs is killed before it flushes the header, and the upper file is deleted.
+        await pools.flush(disk.pool, disk.files[disk.files.index(merge.upper) + 1])
 
     await until_ended(steps(), cancelled)
 
@@ -173,8 +175,7 @@ def check_cancelled(cancelled: asyncio.Event) -> None:
 def _bypass(domain: libvirt.virDomain, files: tuple[str, ...], upper: str, lower: str) -> None:
     """Take ``upper`` out of the backing chain ``files`` of a helper's disk.
 
-    The helper's locks keep guests from opening the disk meanwhile. QEMU flushes the header when it
-    closes the file.
+    The helper's locks keep guests from opening the disk meanwhile.
     """
     nodes = nodes_by_volume(domain)
     if not nodes.keys() >= {*files}:

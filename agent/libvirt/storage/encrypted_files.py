@@ -7,16 +7,14 @@ empty one itself, into a raw volume.
 from __future__ import annotations
 
 import contextlib
-import errno
-import os
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import Awaitable, Callable
 from pathlib import Path
 
 import libvirt
 
 from agent.libvirt.storage import qcow2_header, volumes
 from agent.libvirt.storage.qcow2_header import HEAD_BYTES, PAGE_BYTES
-from agent.libvirt.storage.streams import OpenVolume, upload
+from agent.libvirt.storage.streams import NotFlushed, OpenVolume, flushing, upload
 from shared.errors import HypervisorError, PoolAtWork
 from shared.runtime.ids import looks_like_id
 from shared.text.units import MIB
@@ -66,7 +64,7 @@ def write_volume(
     complete or ``is_unfinished``, and in that case it is replaced here.
     """
     # The process that flushes starts while the content is computed.
-    with _flushing(files_socket) as flush:
+    with flushing(files_socket) as flush:
         data, found = content(), volumes.find_pool(connection, pool)
         xml = volumes.file_xml(name, len(data), read_only=False)
         if not volumes.create(found, xml):
@@ -82,7 +80,7 @@ def write_volume(
             flush(volume.path())
             upload(connection, volume, 0, [data[:PAGE_BYTES]])
             flush(volume.path())
-        except _NotFlushed:
+        except NotFlushed:
             volumes.delete(found, volume)  # The page cache would show it as complete.
             raise
     with contextlib.suppress(PoolAtWork):
@@ -103,34 +101,3 @@ def is_unfinished(volume: libvirt.virStorageVol) -> bool:
     if size_bytes not in _EMPTY_BYTES:
         return size_bytes == 0
     return not any(OpenVolume(volume.connect(), volume).read(0, PAGE_BYTES))
-
-
-class _NotFlushed(HypervisorError):
-    """The storage has not taken a volume's data."""
-
-
-@contextlib.contextmanager
-def _flushing(files_socket: Path | None) -> Iterator[Callable[[str], None]]:
-    """Yield what flushes a file. libvirt has no call for it, and the agent may not open it."""
-    from agent.copying.opener import CallFailed, connected
-    from agent.copying.wire import CopyFault, Interrupted
-
-    with contextlib.ExitStack() as stack:
-        opener = None
-        if files_socket is not None:
-            with contextlib.suppress(Interrupted):
-                opener = stack.enter_context(connected(str(files_socket)))
-
-        def flush(path: str) -> None:
-            with contextlib.suppress(CopyFault, Interrupted):  # as for a pool behind a link
-                try:
-                    if opener is not None:
-                        opener.flush(path)
-                        return
-                except CallFailed as error:
-                    # sync reports no error, and the header has the only copy of the file's key.
-                    if os.strerror(errno.EACCES) not in str(error):  # as with root_squash
-                        raise _NotFlushed(f"a new volume cannot be flushed: {error}") from error
-            os.sync()
-
-        yield flush

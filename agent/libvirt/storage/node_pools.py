@@ -143,6 +143,7 @@ class LibvirtNodePools:
                 streams.upload(connection, found.storageVolLookupByName(MARKER), 0, [content])
 
         await self._pools.call(pool, create)
+        await self._pools.flush(pool, MARKER)  # No node writes another once its ID is recorded.
 
 
 def _read(file: Path | None) -> tuple[DesiredPool, ...]:

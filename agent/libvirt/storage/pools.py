@@ -30,6 +30,7 @@ from agent.libvirt.storage.direct_io import file_system_of, takes_direct_io
 from agent.libvirt.storage.key_secrets import LibvirtKeys
 from agent.libvirt.storage.pool_check import write_fault
 from agent.libvirt.storage.pool_mounts import PoolMounts, servers_of
+from agent.libvirt.storage.streams import flushing
 from shared.errors import HypervisorError, HypervisorUnavailable, PoolAtWork, PoolSilent
 from shared.messages.pools import DesiredPool
 from shared.parts.inventory import PoolFacts
@@ -195,6 +196,18 @@ class LibvirtPools:
         except HypervisorError:
             self._writable.discard(pool)
             raise
+
+    async def flush(self, pool: str, volume: str) -> None:
+        """Make a volume survive a power loss. Raises NotFlushed and PoolSilent."""
+        if pool in self.ceph:
+            return  # An image is flushed when its writer closes it.
+        path = str(await self.target(pool) / volume)
+
+        def flush(_: libvirt.virConnect) -> None:
+            with flushing(self.files_socket) as flush_file:
+                flush_file(path)
+
+        await self.call(pool, flush)
 
     async def call_apart(self, pool: str, function: LibvirtCall[T]) -> T:
         """Run ``function``, which tries a new pool, without delaying calls on existing pools."""

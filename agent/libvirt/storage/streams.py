@@ -6,12 +6,17 @@ Blocks; runs in the driver's threads.
 from __future__ import annotations
 
 import contextlib
+import errno
 import hashlib
+import os
 from collections.abc import Callable, Generator, Iterator, Sequence
+from pathlib import Path
 from typing import Protocol
 
 import libvirt
 from msgspec import Struct
+
+from shared.errors import HypervisorError
 
 # The data of one message of a stream: 256 KiB less a header. Other sizes take more CPU time.
 _MESSAGE_BYTES = 256 * 1024 - 24
@@ -94,11 +99,45 @@ def upload(
     offset: int,
     pieces: Sequence[bytes | memoryview],
 ) -> None:
-    """Write bytes into a volume's file, one piece after the other, starting at ``offset``."""
+    """Write bytes into a volume's file, one piece after the other, starting at ``offset``.
+
+    They stay in the page cache: see ``flushing``.
+    """
     with _stream(connection) as stream:
         volume.upload(stream, offset, sum(map(len, pieces)), 0)
         for piece in pieces:
             _send(stream, piece)
+
+
+class NotFlushed(HypervisorError):
+    """The storage has not taken a volume's data."""
+
+
+@contextlib.contextmanager
+def flushing(files_socket: Path | None) -> Iterator[Callable[[str], None]]:
+    """Yield what flushes a file. libvirt has no call for it, and the agent may not open it."""
+    from agent.copying.opener import CallFailed, connected
+    from agent.copying.wire import CopyFault, Interrupted
+
+    with contextlib.ExitStack() as stack:
+        opener = None
+        if files_socket is not None:
+            with contextlib.suppress(Interrupted):
+                opener = stack.enter_context(connected(str(files_socket)))
+
+        def flush(path: str) -> None:
+            with contextlib.suppress(CopyFault, Interrupted):  # as for a pool behind a link
+                try:
+                    if opener is not None:
+                        opener.flush(path)
+                        return
+                except CallFailed as error:
+                    # sync would report no error.
+                    if os.strerror(errno.EACCES) not in str(error):  # as with root_squash
+                        raise NotFlushed(f"a volume cannot be flushed: {error}") from error
+            os.sync()
+
+        yield flush
 
 
 def download(

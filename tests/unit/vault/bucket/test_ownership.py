@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 from pathlib import Path
 
 import pytest
@@ -17,7 +18,15 @@ from tests.worlds.vault.copied_target import (
 )
 from tests.worlds.vault.memory_bucket import MemoryBucket
 from vault.bucket.manifest import MANIFEST, OWNER
+from vault.bucket.ownership import write_durably
 from vault.engine.faults import Fault
+
+
+def test_small_manifest_is_in_its_file_when_that_is_flushed(tmp_path, monkeypatch):
+    sizes = []
+    monkeypatch.setattr(os, "fsync", lambda descriptor: sizes.append(os.fstat(descriptor).st_size))
+    write_durably(tmp_path / MANIFEST, b"small")
+    assert sizes[0] == len(b"small")
 
 
 def refusal(target: Target, take_over: str | None = None) -> str:

@@ -1,4 +1,4 @@
-"""Tests what a release does once the domain is libvirt's own."""
+"""Tests what a release does with a VM's cloud-init disk."""
 
 from __future__ import annotations
 
@@ -23,6 +23,15 @@ def unable(error: Exception) -> tuple[LibvirtReleases, Mock]:
     pools.call = AsyncMock(side_effect=error)
     parts = cast(Any, (link, pools, settings, Mock(), AsyncMock()))
     return LibvirtReleases(*parts), link
+
+
+async def test_nothing_is_released_or_deleted_before_the_seed_is_flushed() -> None:
+    link = Mock(read=AsyncMock(return_value=False), act=AsyncMock())
+    pools = Mock(ceph={}, call=AsyncMock(), flush=AsyncMock(side_effect=HypervisorError("EIO")))
+    node = LibvirtReleases(link, pools, Mock(pools=["default"]), Mock(), AsyncMock())
+    with pytest.raises(HypervisorError, match="EIO"):
+        await node.release(replace(definition_of(desired(), 1), seeded=True), autostart=True)
+    assert (link.act.called, pools.call.call_count) == (False, 2)  # It was read and copied.
 
 
 async def test_a_file_that_cannot_be_deleted_does_not_undo_a_release() -> None:
