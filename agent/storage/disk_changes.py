@@ -81,6 +81,7 @@ class Outcome(Struct, frozen=True):
     retained_files: tuple[str, ...] = ()
     # The size of the memory file that the change has written.
     memory_mib: int = 0
+    missed_freeze: bool = False
 
 
 class DiskChanges:
@@ -339,7 +340,6 @@ class DiskChanges:
         retained_files: tuple[str, ...] = (),
         memory_mib: int = 0,
     ) -> None:
-        self._steps.forget_change(desired.vm_id)
         # The leader ignores merged files during a change, so the report on its end repeats them.
         merged = self.outcome(desired.vm_id).merged
         self._outcomes[desired.vm_id] = Outcome(
@@ -349,7 +349,9 @@ class DiskChanges:
             retained_gib=retained,
             retained_files=retained_files,
             memory_mib=memory_mib,
+            missed_freeze=self._steps.has_missed_freeze(desired),
         )
+        self._steps.forget_change(desired.vm_id)
 
     async def _retained_gib(self, desired: Desired) -> dict[str, int]:
         pools = await read_pools(self._disks, desired)

@@ -96,6 +96,8 @@ class DiskSteps:
         self._detach_until_s: dict[str, float] = {}
         # The changes, by VM, with a step that libvirt may execute although it has not answered.
         self._unanswered: dict[str, int] = {}
+        # Those whose snapshot may have been taken after the guest was thawed.
+        self._missed_freezes: dict[str, int] = {}
         self._memory: MemorySnapshots | None = None
 
     @property
@@ -113,6 +115,10 @@ class DiskSteps:
     def forget_change(self, vm_id: str) -> None:
         self._detach_until_s.pop(vm_id, None)
         self._unanswered.pop(vm_id, None)
+        self._missed_freezes.pop(vm_id, None)
+
+    def has_missed_freeze(self, desired: Desired) -> bool:
+        return self._missed_freezes.get(desired.vm_id) == desired.disks.change
 
     async def change_running(self, desired: Desired) -> bool:
         """Change a running guest's disks; return False while a detach or a merge is awaited."""
@@ -142,6 +148,8 @@ class DiskSteps:
                     return False
             except HypervisorUnavailable:
                 self._unanswered[desired.vm_id] = desired.disks.change
+                if isinstance(step, SwitchToOverlays):
+                    self._missed_freezes[desired.vm_id] = desired.disks.change
                 raise
             except HypervisorError as error:
                 # libvirt also reports failure for a completed snapshot if the guest does not thaw.
@@ -276,6 +284,7 @@ class DiskSteps:
                 await self._disks.switch_to_overlays(
                     name, generation, files, quiesced=quiesced, sizes_gib=sizes
                 )
+                self._missed_freezes.pop(desired.vm_id, None)
             case Resize(disk, str(target)):
                 await self._disks.resize(name, generation, target, disk.size_gib)
             case Detach(target, disk):

@@ -77,6 +77,7 @@ class VmReports:
             disk_fault=outcome.fault,
             disks_went_on=outcome.irreversible,
             memory_mib=outcome.memory_mib,
+            missed_freeze=outcome.missed_freeze,
             merged_files=outcome.merged,
             pivot_request=self._changes.pivots.request(vm_id),
             pivot_result=self._changes.pivots.result(vm_id),

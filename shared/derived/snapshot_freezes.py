@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from shared.model import AttemptState, Vm
+from shared.model import AttemptState, DisksBefore, Vm
 
 
 def without_missed_freeze(stored: Vm | None, vm: Vm) -> Vm:
@@ -12,12 +12,17 @@ def without_missed_freeze(stored: Vm | None, vm: Vm) -> Vm:
 
     A node then takes the snapshot of the disks as the guest has left them.
     """
-    *older, newest = vm.disks.snapshots
-    if stored is None or stored.disks_before is None or _live(stored) in (0, _live(vm)):
+    if stored is None or _live(stored) in (0, _live(vm)):
         return vm
-    if not newest.quiesced or any(
-        known.id == newest.id for known in stored.disks_before.state.snapshots
-    ):
+    return without_freeze(vm, stored.disks_before)
+
+
+def without_freeze(vm: Vm, before: DisksBefore | None) -> Vm:
+    """Return a VM whose snapshot is not quiesced, if it has got one since ``before``."""
+    if before is None or not vm.disks.snapshots:
+        return vm
+    *older, newest = vm.disks.snapshots
+    if not newest.quiesced or any(known.id == newest.id for known in before.state.snapshots):
         return vm
     snapshots = (*older, replace(newest, quiesced=False))
     return replace(vm, disks=replace(vm.disks, snapshots=snapshots))

@@ -274,6 +274,8 @@ class VmReport(Struct, frozen=True, kw_only=True, gc=False, tag="report"):
     taps_unread: bool = False
     # The size of the memory file that ``disk_change`` has written; 0 if there is none.
     memory_mib: int = 0
+    # libvirt took the snapshot of ``disk_change`` so late that a frozen guest may have thawed.
+    missed_freeze: bool = False
     # The generation had ``Desired.resume``, and its guest has certainly not run.
     memory_unused: bool = False
     # The one that libvirt has given a guest that was resumed from memory.

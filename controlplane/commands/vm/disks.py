@@ -36,6 +36,7 @@ from controlplane.commands.vm.moved_disks import with_made_move, with_refused_mo
 from shared.derived.ceph_images import ceph_pools_of
 from shared.derived.live_changes import plug_tie
 from shared.derived.maintenance import work_ban
+from shared.derived.snapshot_freezes import without_freeze
 from shared.derived.snapshot_memory import discarded_memory, with_outdated_memory
 from shared.derived.vm_properties import (
     all_files,
@@ -384,6 +385,8 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
         vm = with_made_move(transaction, vm, move)
     if report.disk_fault is None:
         vm = with_written_memory(transaction, vm, report.memory_mib)
+        if report.missed_freeze:
+            vm = without_freeze(vm, vm.disks_before)
         free_volumes(transaction, vm, retained=vm.spec.disks)
         # Disks that read from a vault do so until the change by which they are copied.
         before = None if vm.disks_before is None else vm.disks_before.state

@@ -12,6 +12,7 @@ from msgspec.structs import replace
 
 from agent.fence import Fence
 from agent.files.fetcher import FileFetcher
+from agent.simulated.disks import SimulatedDisks
 from agent.simulated.guest import SimulatedDomain
 from agent.simulated.memory_files import SimulatedMemory
 from controlplane.commands.vm.vm_patch import SpecPatch
@@ -276,6 +277,29 @@ def test_ha_restart_completes_a_quiesced_snapshot_as_a_plain_one() -> None:
         assert [snapshot.quiesced for snapshot in bench.vm.disks.snapshots] == [False]
 
     run(story, nodes=2)
+
+
+@pytest.mark.parametrize("is_late", [False, True])
+def test_snapshot_is_not_quiesced_if_libvirt_takes_it_after_the_thaw(is_late, monkeypatch) -> None:
+    switch, attempts = SimulatedDisks.switch_to_overlays, []
+
+    async def time_out_once(*arguments: Any, **options: Any) -> None:
+        if attempts or is_late:
+            await switch(*arguments, **options)
+        attempts.append(options["quiesced"])
+        if len(attempts) == 1:
+            raise HypervisorUnavailable("the snapshot was not complete in time")
+
+    async def story(bench: StandbyBench) -> None:
+        await bench.begin(SHARED)
+        monkeypatch.setattr(SimulatedDomain, "agent_answers", True)
+        monkeypatch.setattr(SimulatedDisks, "switch_to_overlays", time_out_once)
+        new = NewSnapshot(name="then", quiesced=True)
+        await bench.succeeds(take_snapshot(bench.cluster.context(), ADMIN, NAME, new))
+        assert attempts == [True] * (1 if is_late else 2)
+        assert [snapshot.quiesced for snapshot in bench.vm.disks.snapshots] == [not is_late]
+
+    run(story, nodes=1)
 
 
 def test_reboot_without_a_leader_keeps_a_finished_file() -> None:

@@ -338,6 +338,7 @@ REPORT = protocol.VmReport(
     firewall_fault="iptables has failed",
     taps_unread=True,
     memory_mib=900,
+    missed_freeze=True,
     memory_unused=True,
     live_result=LIVE_RESULT,
     released_nics=(PORT.mac,),
