@@ -70,7 +70,8 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     ``containers``: the nodes have the artefacts of container VMs, instead of the tiny guest's.
     ``watchdogs``: the nodes run novacron-watchdog (`tests/lab/watchdog`). ``arbiter``: so does a
     machine that has the last etcd member, and no libvirtd. ``shared_pool_gib``: the shared pool is
-    a file system of that size, which only the nodes have mounted.
+    a file system of that size, which only the nodes have mounted. ``volatile_disks``: a node that
+    loses its power also loses what it has not flushed, except in the shared pool.
     """
 
     nodes: int = 3
@@ -91,6 +92,7 @@ class LabPlan(Struct, frozen=True, kw_only=True):
     watchdogs: bool = False
     arbiter: bool = False
     shared_pool_gib: int = 0
+    volatile_disks: bool = False
 
     def check(self) -> None:
         """Raise LabError for a size that the lab cannot have."""
@@ -294,6 +296,7 @@ class Lab:
                 zone="abc"[i % 3],
                 artefact_dir=artefact_dir,
                 disk_leases=self.plan.disk_leases,
+                volatile_disks=self.plan.volatile_disks,
             )
             for i in range(self.plan.nodes)
         )

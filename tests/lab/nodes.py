@@ -7,6 +7,7 @@ start of a node binds a new one over the kernel's. Crashing a node kills all tha
 
 from __future__ import annotations
 
+import contextlib
 import grp
 import json
 import os
@@ -21,6 +22,7 @@ from msgspec import Struct
 from agent.config import FILES_SOCKET, POOL_ROOTS
 from tests.lab import files_socket, network, runtime
 from tests.lab.commands import run
+from tests.lab.faults import volatile_disks
 from tests.lab.kvm_finding import share_finding
 from tests.lab.layout import (
     AGENT_UID,
@@ -57,6 +59,9 @@ POOLS = {
     "novacron-images": "/var/lib/libvirt/novacron-images",
     "shared": "/var/lib/libvirt/shared",
 }
+DEFINITIONS = Path("/etc/libvirt/qemu")
+# What `LabPlan.volatile_disks` concerns. Console logs stay, since they are the tests' evidence.
+VOLATILE = (Path(POOLS["default"]), Path(POOLS["novacron-images"]), NODE_STATE_DIR, DEFINITIONS)
 FILES_CONFIG = Path("/etc/novacron-files.toml")
 FILES_UNIT_OFF = "files-unit-off"
 # While this file exists, a node boots without its shared pool.
@@ -98,6 +103,7 @@ POOL_XML = "<pool type='dir'><name>{name}</name><target><path>{path}</path></tar
 INIT = """\
 set -e
 hostname {name}
+{volatile_disks}
 if [ -e /dev/kvm ]; then
     rm -f {dir}/kvm
     mknod -m 0660 {dir}/kvm c 10 232
@@ -107,7 +113,7 @@ fi
 mount --bind {dir}/boot_id /proc/sys/kernel/random/boot_id
 mount --bind {dir}/dmidecode /usr/sbin/dmidecode
 {etc}
-mount --bind {dir}/etc-libvirt /etc/libvirt
+mount --rbind {dir}/etc-libvirt /etc/libvirt
 mount --bind {dir}/var-log-libvirt /var/log/libvirt
 mount --mkdir --bind {dir}/var-log-swtpm /var/log/swtpm
 mount --bind {dir}/var-cache-libvirt /var/cache/libvirt
@@ -137,6 +143,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
     zone: str = "a"
     artefact_dir: Path | None = None
     disk_leases: bool = False
+    volatile_disks: bool = False
 
     @property
     def directory(self) -> Path:
@@ -156,8 +163,22 @@ class LightNode(Struct, frozen=True, kw_only=True):
         return f"qemu+unix:///system?socket={self.libvirt_socket}"
 
     def inside(self, path: Path | str) -> Path:
-        """Return where a file under the node's `/var/lib` is for the root namespace."""
+        """Return where a file of the node's `/var/lib` or `/etc/libvirt` is for the machine.
+
+        One on a volatile disk exists only while the node is on.
+        """
+        if self.volatile_disks and any(map(Path(path).is_relative_to, VOLATILE)):
+            return self.directory / "root" / Path(path).relative_to("/")
+        return self._stored(path)
+
+    def _stored(self, path: Path | str) -> Path:
+        if Path(path).is_relative_to("/etc/libvirt"):
+            return self.directory / "etc-libvirt" / Path(path).relative_to("/etc/libvirt")
         return self.directory / "var-lib" / Path(path).relative_to("/var/lib")
+
+    def _images(self) -> dict[Path, Path]:
+        places = VOLATILE if self.volatile_disks else ()
+        return {place: self.directory / f"{self.name}-{place.name}.ext4" for place in places}
 
     def prepare(self) -> None:
         """Write the node's files once; its disks and records then survive its restarts."""
@@ -170,8 +191,11 @@ class LightNode(Struct, frozen=True, kw_only=True):
         self.set_pool_roots(POOL_ROOTS)
         write_dmidecode(self.directory / "dmidecode")
         for place in (NODE_ARTEFACT_DIR, NODE_CONFIG_DIR, NODE_STATE_DIR, runtime.RUNTIME_DIR):
-            self.inside(place).mkdir(parents=True)
-        os.chown(self.inside(NODE_STATE_DIR), AGENT_UID, AGENT_UID)
+            self._stored(place).mkdir(parents=True)
+        os.chown(self._stored(NODE_STATE_DIR), AGENT_UID, AGENT_UID)
+        for place, image in self._images().items():
+            self._stored(place).mkdir(exist_ok=True)
+            volatile_disks.create(image, like=self._stored(place))
         (self.directory / "init.sh").write_text(self._init_script())
 
     def boot(self, link: SupervisorLink) -> None:
@@ -199,6 +223,8 @@ class LightNode(Struct, frozen=True, kw_only=True):
             (run_dir / READY_FILE).exists,
             f"node {self.name} to mount its files",
         )
+        if self.volatile_disks:
+            (self.directory / "root").symlink_to(f"/proc/{anchor}/root")
         network.plug_node(self.name, self.address, anchor)
         if self.disk_leases:
             self._start_daemon(link, anchor, virtlockd_program(self.name), "/usr/sbin/virtlockd")
@@ -263,8 +289,11 @@ class LightNode(Struct, frozen=True, kw_only=True):
             *(runtime.python(), "-m", "agent", "--config", str(NODE_CONFIG_DIR / "agent.toml")),
         )
 
-    def crash(self, link: SupervisorLink) -> None:
-        """Fail the node as its power supply would: nothing in it gets to say goodbye."""
+    def crash(self, link: SupervisorLink, *, keeps_journals: bool = False) -> None:
+        """Fail the node as its power supply would: nothing in it gets to say goodbye.
+
+        ``keeps_journals`` concerns volatile disks: see ``volatile_disks.losing_cache``.
+        """
         # First, since a killed process's connections are closed by the kernel, which others hear.
         network.unplug_node(self.name)
         kinds = (agent_program, files_program, libvirtd_program, virtlockd_program, anchor_program)
@@ -273,7 +302,15 @@ class LightNode(Struct, frozen=True, kw_only=True):
         programs = [name for name in names if link.program(name) is not None]
         for program in programs:
             link.set_restart(program, False)
-        kill_all(self.processes)
+        root = self.directory / "root"
+        with contextlib.ExitStack() as disks:
+            for place, image in self._images().items() if root.exists() else ():
+                directory = self.inside(place)
+                disks.enter_context(
+                    volatile_disks.losing_cache(image, directory, keeps_journal=keeps_journals)
+                )
+            root.unlink(missing_ok=True)
+            kill_all(self.processes)
         for program in programs:
             link.stop(program)
 
@@ -306,7 +343,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
         autostart = etc / "storage" / "autostart"
         autostart.mkdir(parents=True)
         for name, path in POOLS.items():
-            place = self.inside(path)
+            place = self._stored(path)
             place.mkdir(parents=True)
             os.chown(place, qemu.pw_uid, qemu.pw_gid)
             place.chmod(0o711)
@@ -331,6 +368,10 @@ class LightNode(Struct, frozen=True, kw_only=True):
         return INIT.format(
             name=self.name,
             dir=self.directory,
+            volatile_disks="\n".join(
+                volatile_disks.mount_command(image, self._stored(place))
+                for place, image in self._images().items()
+            ),
             etc=mount_etc(self.directory),
             runtime=runtime.RUNTIME_DIR,
             runtime_in_var_lib="/" + str(runtime.RUNTIME_DIR.relative_to("/var/lib")),

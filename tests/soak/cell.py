@@ -17,7 +17,7 @@ from tests.contract.agent_guest import download_agent_guest
 from tests.lab import ceph, layout, power
 from tests.lab.ceph import Ceph, ceph_cluster
 from tests.lab.cluster import Lab, LabPlan
-from tests.lab.nodes import LightNode
+from tests.lab.nodes import DEFINITIONS, LightNode
 from tests.lab.own_network import own_network
 from tests.lab.runtime import Release
 from tests.lab.vault import LabVault
@@ -36,6 +36,7 @@ PLAN = LabPlan(
     guest_agent=True,
     ovn=True,
     shared_pool_gib=64,
+    volatile_disks=True,
 )
 LOCAL, SHARED, RBD = POOLS = ("default", "shared", "rbd")
 TARGET, SPARE_NETWORK, GROUP = "main", "spare", "members"
@@ -57,19 +58,20 @@ class SoakLab(Lab):
         self.disturbed_until: dict[str, float] = {}
         self._history = history
         self._bug = bug
+        self._keeps_journals = itertools.cycle((False, True))
 
     def pull_plug(self, name: str) -> None:
         self._history.note(f"{name} is switched off", "power losses")
         if time.time() > self.disturbed_until.get(name, -math.inf) + FENCING_LAG_S:
             self._history.fail(f"{name} was fenced without a cause")
         self._lose_guests(self.node(name))
-        super().pull_plug(name)
+        self.node(name).crash(self.link, keeps_journals=next(self._keeps_journals))
         self._lose_guests(self.node(name))
 
     def _lose_guests(self, node: LightNode) -> None:
         """A VM that is about to be restarted has no QEMU, but can lose its disks as well."""
-        for place in ("run/libvirt", "etc-libvirt"):
-            for file in node.directory.glob(f"{place}/qemu/vm-*.xml"):
+        for place in (node.directory / "run/libvirt/qemu", node.inside(DEFINITIONS)):
+            for file in place.glob("vm-*.xml"):
                 self.ledger.guest(file.stem).lost_node = True
 
     def has_migrated(self, vm_id: str) -> bool:
