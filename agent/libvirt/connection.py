@@ -35,6 +35,7 @@ from agent.libvirt.connection_pool import (
 )
 from shared.errors import (
     DiskLocked,
+    DiskUntracked,
     DomainNotFound,
     HypervisorError,
     HypervisorUnavailable,
@@ -269,7 +270,7 @@ class LibvirtLink:
             )
             if answer.done():
                 return answer.result()
-        except (PoolAtWork, PoolSilent):
+        except (PoolAtWork, PoolSilent, DiskUntracked):
             raise  # libvirtd works
         except HypervisorUnavailable:
             watched.lost.set()

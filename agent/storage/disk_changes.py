@@ -49,6 +49,7 @@ from shared.derived.snapshot_memory import is_memory_file, memory_to_write
 from shared.derived.vm_properties import all_files
 from shared.errors import (
     DiskElsewhere,
+    DiskUntracked,
     HypervisorError,
     HypervisorUnavailable,
     PoolAtWork,
@@ -170,9 +171,9 @@ class DiskChanges:
         """Return the backing chain of each disk of a guest; empty if libvirt refuses the query."""
         try:
             return tuple(disk.files for disk in await self._disks.attached(name, generation))
-        except HypervisorUnavailable:
-            raise
         except HypervisorError as error:
+            if isinstance(error, HypervisorUnavailable) and not isinstance(error, DiskUntracked):
+                raise
             log.warning("%s: libvirt does not report its disks: %s", name, error)
             return ()
 
@@ -244,6 +245,7 @@ class DiskChanges:
             change = self._steps.change_running if runs else self._steps.change_stopped
             if not await change(desired):
                 return False
+            await self._steps.save_overlays(desired, runs=runs)
             if runs and not await self._steps.change_cds(desired):
                 return False
         except (HypervisorUnavailable, PoolAtWork):

@@ -208,6 +208,20 @@ class DiskSteps:
             f"the disks have not reached the desired state after {_STEPS_MAX} steps"
         )
 
+    async def save_overlays(self, desired: Desired, *, runs: bool) -> None:
+        """Make the definition durably name a change's overlays, if the guest may have used them.
+
+        Once the change is confirmed, one with a lower file would pass for another tool's merge,
+        and the VM would go back to that file. libvirtd or the node may have died before saving it.
+        """
+        new = {file.name for file in new_files(desired.vm_id, desired.spec, desired.disks)}
+        for disk in wanted_disks(desired.vm_id, desired.spec, desired.disks):
+            *lower, top = (PoolFile(pool=disk.pool, name=name) for name in disk.files)
+            if not lower or top.name not in new or disk.name in desired.disks.lazy:
+                continue
+            if runs or not await self._disks.is_blank(top.pool, top.name):
+                await self._disks.redefine(desired.domain_name, lower, top)
+
     async def change_cds(self, desired: Desired) -> bool:
         """Insert the recorded CDs into a guest's drives; return False while an image downloads."""
         if not desired.spec.cdroms:

@@ -38,6 +38,7 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import (
     DiskMissing,
+    DiskUntracked,
     HypervisorError,
     ImageMissing,
     PoolAtWork,
@@ -129,6 +130,9 @@ class Disks:
             return True
         runs, move = power in RUNNING_POWERS, desired.disks.move
         if self.changes.pivots.is_open(desired):
+            error = self.changes.pivots.errors.get(desired.vm_id)
+            if runs and isinstance(error, DiskUntracked):
+                raise error
             return False
         if runs:
             await self.changes.helper_merges.give_way(desired)

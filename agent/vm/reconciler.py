@@ -58,6 +58,7 @@ from shared.derived.problems import problem_of
 from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import (
+    DiskUntracked,
     FieldError,
     HypervisorError,
     HypervisorUnavailable,
@@ -335,7 +336,7 @@ class VmReconciler:
             return
         try:
             await self._settle(desired)
-        except (PoolSilent, *WAITS) as error:
+        except (PoolSilent, DiskUntracked, *WAITS) as error:
             await self._reporter.report_wait(desired, error)
             raise
         except HypervisorUnavailable:

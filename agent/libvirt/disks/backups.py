@@ -38,6 +38,7 @@ from agent.libvirt.connection_pool import LibvirtCall
 from agent.libvirt.disks.capture_jobs import STUCK, backup_job, is_stuck
 from agent.libvirt.disks.disk_copies import qemu_version
 from agent.libvirt.disks.stopped_disks import disk_formats, helper_disks, source_of
+from agent.libvirt.disks.untracked import check_tracked
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.internal import HELPER_PREFIX, is_internal
 from agent.libvirt.domains.lifecycle import act_on, find_domain, metadata_of
@@ -455,6 +456,7 @@ def find_disks(domain: libvirt.virDomain, wanted: Iterable[WantedDisk]) -> dict[
     """Return a domain's disks by their names in the spec. Raises PoolAtWork."""
     if is_stuck(domain):
         raise HypervisorError(STUCK)
+    check_tracked(domain)
     live = {(*disk.below, disk.file): disk for disk in checkpoints.read_disks(domain)}
     disks = {}
     for wanted_disk in wanted:

@@ -25,6 +25,7 @@ from lxml import etree
 from agent.hypervisor.definitions import layers_of
 from agent.hypervisor.disk_plan import WHOLE_COPY, CopyMode, DiskCopy
 from agent.hypervisor.disks import CopyNeedsStop
+from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.storage.checkpoints import read_disks
 from agent.libvirt.storage.qcow2_header import name_in, path_in
@@ -335,13 +336,19 @@ def backing_of(domain: libvirt.virDomain, target: str) -> Backing:
 
 
 def redefine(domain: libvirt.virDomain, old: Collection[str], new: DiskSource) -> None:
-    """Replace any of the paths ``old`` by ``new`` in a domain's persistent definition."""
+    """Replace any of the paths ``old`` by ``new`` in a domain's persistent definition.
+
+    One that has ``new`` already is saved too: after a switch, libvirt only logs a failure to do so.
+    """
     flags = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
     root = parse_xml(domain.XMLDesc(flags)) if domain.isPersistent() else None
     for disk in () if root is None else root.findall("./devices/disk"):
-        if root is not None and any(layer.path in old for layer in layers_of(disk)[-1:]):
+        top = next((layer.path for layer in layers_of(disk)[-1:]), None)
+        if top in old:
             new.apply(disk)
+        if root is not None and top in (*old, new.path):
             domain.connect().defineXML(etree.tostring(root, encoding="unicode"))
+            flush_definitions()
 
 
 def persist_chain(domain: libvirt.virDomain, disk: etree._Element) -> None:

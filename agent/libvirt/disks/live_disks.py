@@ -24,6 +24,7 @@ from agent.libvirt.definitions.reader import (
 )
 from agent.libvirt.disks import disk_copies, file_pins
 from agent.libvirt.disks.leases import note_new_leases
+from agent.libvirt.disks.untracked import check_tracked
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.xml.disk_source import DiskSource, key_of_disk
 from agent.libvirt.xml.domain import (
@@ -57,6 +58,7 @@ class DiskChain(Struct, frozen=True):
 
 
 def attached_disks(domain: libvirt.virDomain, directories: Directories) -> tuple[AttachedDisk, ...]:
+    check_tracked(domain)
     found = []
     for disk in live_disks(domain):
         job = domain.blockJobInfo(disk.target, 0)

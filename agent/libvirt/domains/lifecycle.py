@@ -16,6 +16,7 @@ import libvirt_qemu
 from lxml import etree
 
 from agent.hypervisor.port import DomainInfo
+from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.hung import would_block, xml_of
 from agent.libvirt.xml.domain import (
     BEGUN,
@@ -282,6 +283,7 @@ def write_metadata(domain: libvirt.virDomain, attributes: Mapping[str, str] | No
     domain.setMetadata(
         libvirt.VIR_DOMAIN_METADATA_ELEMENT, element, METADATA_PREFIX, METADATA_NAMESPACE, flags
     )
+    flush_definitions()
 
 
 def observed_power(state: int, reason: int) -> ObservedPower:
@@ -341,6 +343,7 @@ def define(connection: libvirt.virConnect, name: str, xml: str) -> None:
 def put_definition(connection: libvirt.virConnect, xml: str) -> None:
     """Define a domain from ``build_domain_xml``, and detach the placeholders of removed NICs."""
     domain = connection.defineXMLFlags(xml, libvirt.VIR_DOMAIN_DEFINE_VALIDATE)
+    flush_definitions()
     placeholders = f"./devices/interface[@type='{PLACEHOLDER}']"
     if etree.fromstring(xml).find(placeholders) is None:
         return

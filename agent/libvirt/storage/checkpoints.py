@@ -238,10 +238,13 @@ def _read_files(domain: libvirt.virDomain) -> dict[str, dict[str, Any]]:
     """
     answer = json.loads(libvirt_qemu.qemuMonitorCommand(domain, _QUERY, 0))
     return {
-        device.get("qdev", "").removeprefix(_DEVICES).partition("/")[0]: device["inserted"]
-        for device in answer["return"]
-        if "inserted" in device
+        alias_of(device): device["inserted"] for device in answer["return"] if "inserted" in device
     }
+
+
+def alias_of(device: Mapping[str, Any]) -> str:
+    """Return libvirt's alias of a device of ``query-block``."""
+    return str(device.get("qdev", "").removeprefix(_DEVICES).partition("/")[0])
 
 
 def _outgrown(domain: libvirt.virDomain, top: Mapping[str, Any]) -> frozenset[str]:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 import asyncio
 from typing import Any
+from unittest.mock import AsyncMock
 
 import pytest
 
 from agent.hypervisor.disk_plan import AttachedDisk
-from shared.errors import HypervisorError, HypervisorUnavailable
+from shared.errors import DiskUntracked, HypervisorError, HypervisorUnavailable
 from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot
@@ -220,6 +221,47 @@ async def test_growth_that_timed_out_is_not_refused_while_qemu_hangs(call, monke
         await asyncio.sleep(60)
         assert {report.disk_fault for report in it.reports} == {None}
         assert (it.reports[-1].disk_change, len(grown)) == (1, 1)
+
+
+async def test_guest_keeps_an_overlay_that_libvirt_has_not_saved(monkeypatch) -> None:
+    """The snapshot waits for the guest's stop, after which the definition names the lower file."""
+    async with node() as it:
+        await it.wants(**GIVEN | {"has_run": False})
+        switch = it.driver.disks.switch_to_overlays
+
+        async def switch_and_die(*arguments: Any, **options: Any) -> None:
+            await switch(*arguments, **options)
+            it.state.domains[VM].disks["vda"] = PoolFile(pool="default", name=ROOT)
+            untracked = AsyncMock(side_effect=DiskUntracked("shut it down"))
+            monkeypatch.setattr(it.driver.disks, "attached", untracked)
+            raise HypervisorUnavailable("libvirtd has died")
+
+        monkeypatch.setattr(it.driver.disks, "switch_to_overlays", switch_and_die)
+        await it.wants(revision=11, disks=changed_once(), disks_change=True, **GIVEN)
+        await asyncio.sleep(60)
+        assert (it.reports[-1].disk_change, it.reports[-1].fault.code) == (0, "disk_untracked")
+
+        it.state.guest_powers_off(VM)
+        await asyncio.sleep(60)
+        assert (it.reports[-1].disk_change, it.reports[-1].disk_fault) == (1, None)
+        report = await it.wants(revision=12, generation=2, disks=changed_once(), **GIVEN)
+        assert (report.power, report.disk_files) == (ObservedPower.RUNNING, ())
+        assert it.state.domains[VM].disks["vda"].name == NEW
+
+
+async def test_snapshot_is_confirmed_only_once_its_definition_is_saved(monkeypatch) -> None:
+    async with node() as it:
+        await it.wants(**GIVEN | {"has_run": False})
+        redefine = AsyncMock(side_effect=HypervisorError("No space left on device"))
+        monkeypatch.setattr(it.driver.disks, "redefine", redefine)
+        await it.wants(revision=11, disks=changed_once(), disks_change=True, **GIVEN)
+        await asyncio.sleep(60)
+        assert {(report.disk_change, report.disk_fault) for report in it.reports} == {(0, None)}
+        redefine.side_effect = None
+        await asyncio.sleep(120)
+        assert (it.reports[-1].disk_change, it.reports[-1].disk_fault) == (1, None)
+        lower, top = (PoolFile(pool="default", name=name) for name in (ROOT, NEW))
+        redefine.assert_awaited_with(VM, [lower], top)
 
 
 async def test_removing_a_vm_makes_and_keeps_the_volume_that_it_was_to_get() -> None:

@@ -2,13 +2,16 @@
 
 from __future__ import annotations
 
+import contextlib
+import errno
 from unittest.mock import Mock
 
 import libvirt
 import pytest
 
+from agent.libvirt.domains import flushing
 from agent.libvirt.domains.hung import would_block
-from agent.libvirt.domains.lifecycle import describe, observed_power, undefine
+from agent.libvirt.domains.lifecycle import describe, observed_power, put_definition, undefine
 from agent.libvirt.xml.domain import METADATA_NAMESPACE
 from shared.errors import HypervisorError
 from shared.model import ObservedPower
@@ -102,3 +105,15 @@ def test_a_guest_that_starts_while_it_is_undefined_is_not_taken_for_removed(star
     else:
         undefine(connection, "vm-a", 2)
     assert domain.undefineFlags.called
+
+
+@pytest.mark.parametrize(
+    ("number", "fails"), [(0, False), (errno.EACCES, False), (errno.EIO, True)]
+)
+def test_definition_is_flushed_after_its_rename(monkeypatch, number, fails):
+    calls = Mock()
+    calls.sync_directory.side_effect = OSError(number, "refused") if number else None
+    monkeypatch.setattr(flushing, "sync_directory", calls.sync_directory)
+    with pytest.raises(HypervisorError) if fails else contextlib.nullcontext():
+        put_definition(calls, "<domain/>")
+    assert [call[0] for call in calls.method_calls] == ["defineXMLFlags", "sync_directory"]
