@@ -221,6 +221,7 @@ class VaultService:
         )
         check_ids(target=asked.target)
         self._targets.check_place(known.url, self._state_dir)
+        self._targets.check_same(known)
         with self._making:
             adoption = self._adoptions.get(asked)
             if adoption is None:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 import logging
 import threading
 from datetime import datetime
@@ -91,6 +92,10 @@ class TargetFiles:
     def put(self, known: KnownTarget) -> None:
         """Store a target; another one with its URL is replaced. Raises OSError."""
         with self._lock:
+            for old in self._known.values():
+                is_replaced = old.target == known.target or old.url == known.url
+                if is_replaced and old.passphrase != known.passphrase:
+                    self._retain(old)
             path = self._path(known.target)
             durable_files.replace(path, msgspec.json.encode(known), SECRET_MODE)
             self._known[known.target] = known
@@ -108,14 +113,11 @@ class TargetFiles:
         """Forget a target; its file stays for people, under another name and without a key."""
         with self._lock:
             if (known := self._known.get(target)) is not None:
-                if known.copy is not None:
-                    self.change(target, copy=None)
-                del self._known[target]
-                path = self._path(target)
-                path.replace(path.with_suffix(_FORGOTTEN))
+                self._retain(known)
+                self.drop(target)
 
     def drop(self, target: str) -> None:
-        """Remove a target that could not be made."""
+        """Remove a target with its file, as for one that could not be made."""
         with self._lock:
             self._known.pop(target, None)
             self._path(target).unlink(missing_ok=True)
@@ -130,6 +132,30 @@ class TargetFiles:
             if _overlap(url, other):
                 message = f"{url} overlaps with {other}, the location of {whose}"
                 raise ValidationFailed((FieldError(pointer, "not_empty", message),))
+
+    def check_same(self, new: KnownTarget) -> None:
+        """Raise ValidationFailed if a used target would be replaced by one at another place.
+
+        Each target gets its own passphrase, so only the target and its copies have that.
+        """
+        old = self.find(new.target)
+        if old and old.is_used and old.url != new.url and old.passphrase != new.passphrase:
+            message = (
+                f"the target of this name, at {old.url}, has backups and another passphrase: "
+                f"check the passphrase, or if {new.url} is another target, adopt it under another "
+                "name"
+            )
+            raise ValidationFailed((FieldError("/passphrase", "wrong_passphrase", message),))
+
+    def _retain(self, known: KnownTarget) -> None:
+        """Write a target without its bucket's key to a file that replaces no earlier one."""
+        data = msgspec.json.encode(replace(known, copy=None))
+        for number in itertools.count(1):
+            stem = known.target if number == 1 else f"{known.target}.{number}"
+            path = self._directory / f"{stem}{_FORGOTTEN}"
+            if not path.exists() or path.read_bytes() == data:
+                durable_files.replace(path, data, SECRET_MODE)
+                return
 
     def _path(self, target: str) -> Path:
         return self._directory / f"{target}{_SUFFIX}"

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import os
 import random
 import shutil
@@ -36,6 +37,7 @@ from tests.vault.disks import MIB, make_disk, opened, write
 from tests.vault.saving import DISK_MIB, TARGET, VM, order, restored, save
 from tests.vault.vault_process import VaultProcess, running_vault
 from tests.worlds.agent.relay_world import Certificates
+from vault.target_files import KnownTarget, TargetFiles
 
 
 def test_adopting_vault_deletes_no_young_backups_of_a_target(
@@ -100,6 +102,35 @@ def test_target_is_adopted_only_once_it_is_copied(
         shutil.copytree(whole, copy, dirs_exist_ok=True)
         (series,) = vault.call(adopt, TargetAdopted).series
         assert series.backups == (saved,)
+
+
+def test_used_target_is_not_replaced_by_another_one(vault: VaultProcess, directory: Path) -> None:
+    new, old, moved = (directory / name for name in ("new", "old", "new-moved"))
+    own = vault.call(MakeTarget(target="target-new", url=str(new)), TargetMade).passphrase
+    other = vault.call(MakeTarget(target="target-old", url=str(old)), TargetMade).passphrase
+    vault.call(KeepFile(target="target-new", kind="picture", name="a.png", data=b"a"), Accepted)
+    files = vault.state_dir / "targets"
+    before = {path: path.read_bytes() for path in files.iterdir()}
+
+    with pytest.raises(ValidationFailed, match="adopt it under another name"):
+        vault.call(AdoptTarget(target="target-new", url=str(old), passphrase=other), TargetAdopted)
+
+    assert {path: path.read_bytes() for path in files.iterdir()} == before
+    new.rename(moved)
+    vault.call(AdoptTarget(target="target-new", url=str(moved), passphrase=own), TargetAdopted)
+    assert str(moved) in (files / "target-new.json").read_text()
+
+
+def test_replaced_and_forgotten_passphrases_all_stay_in_files(tmp_path: Path) -> None:
+    targets = TargetFiles(tmp_path)
+    for target, passphrase in (("a", "first"), ("a", "second"), ("b", "third"), ("a", "fourth")):
+        targets.put(KnownTarget(target=target, url="/backup", passphrase=passphrase))
+    targets.change("a", is_used=True)
+    targets.forget("a")
+
+    retained = [json.loads(path.read_text())["passphrase"] for path in tmp_path.glob("*.forgotten")]
+    assert sorted(retained) == ["first", "fourth", "second", "third"]
+    assert TargetFiles(tmp_path).all() == ()
 
 
 BAD_URLS = ("backups", "/", "ssh://-oProxyCommand=x/y", "ssh://name/{now}", "ftp://name/y")

@@ -13,10 +13,13 @@ from shared.messages.vault import (
     AdoptTarget,
     FoundSeries,
     MakeTarget,
+    ReadStatus,
     TargetAdopted,
     TargetMade,
+    TargetState,
     VaultAnswer,
     VaultRequest,
+    VaultStatus,
 )
 from shared.records.backups import Vault
 from tests.worlds.api.world import BORN, World
@@ -31,6 +34,7 @@ class ScriptedVault:
     def __init__(self) -> None:
         self.asked: list[tuple[str, VaultRequest]] = []
         self.found: tuple[FoundSeries, ...] = ()
+        self.targets: tuple[TargetState, ...] = ()
         self.refuses: Callable[[VaultRequest], Exception | None] = lambda request: None
 
     async def __call__(
@@ -44,6 +48,8 @@ class ScriptedVault:
                 return TargetMade(passphrase=PASSPHRASE)
             case AdoptTarget():
                 return TargetAdopted(series=self.found)
+            case ReadStatus():
+                return VaultStatus(version="", at=BORN, min_age_days=0, targets=self.targets)
             case ListVms():
                 return VmsFound(vms=(FOUND,))
         return Accepted()

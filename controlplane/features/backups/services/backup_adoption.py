@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Annotated
 
 from msgspec import Meta
+from msgspec.structs import replace
 
 from controlplane.commands.transaction import Command
 from controlplane.features.backups.commands.backup_targets import (
@@ -26,8 +27,9 @@ from controlplane.services.context import Context, Principal, write_permission
 from controlplane.services.dry_run import dry_run
 from controlplane.services.resources.named_resources import item_after
 from controlplane.services.scope import needs
-from shared.messages.vault import AdoptTarget, TargetAdopted
-from shared.records.backups import BackupTarget
+from shared.errors import StateConflict
+from shared.messages.vault import AdoptTarget, ReadStatus, TargetAdopted, VaultStatus
+from shared.records.backups import BackupSeries, BackupTarget, Vault
 
 
 class AdoptedBackupTarget(PlaceOfTarget, frozen=True, kw_only=True):
@@ -67,9 +69,17 @@ async def adopt_backup_target(
         command = MoveBackupTarget(target_id=known.id, vault=vault.id, url=order.url, by=by)
     # A target that the cluster would refuse must not be adopted.
     target_id = await dry_run(context, command)
+    expected = await _expected_backups(context, known, vault, order.url)
     request = AdoptTarget(target=target_id, url=order.url, passphrase=order.passphrase)
     found = await context.vaults(vault, request, ADOPT_LIMIT_S)
     assert isinstance(found, TargetAdopted), "the answer to this request"
+    there = (backup.id for series in found.series for backup in series.backups)
+    if known is not None and expected and expected.isdisjoint(there):
+        await forget_target(context, replace(known, vault=vault.id))
+        raise StateConflict(
+            f"{order.url} has none of the backups of target {known.name!r}, so it seems to be "
+            "another target: adopt it under another name"
+        )
     write = context.execute
     assert isinstance(write, ConditionalWrite), "an adoption is the request of a client"
     alone, _ = write.split()
@@ -81,3 +91,21 @@ async def adopt_backup_target(
     if known is not None and known.vault != vault.id:
         await forget_target(context, known)
     return item_after(context, BACKUP_TARGETS, target_id)
+
+
+async def _expected_backups(
+    context: Context, known: BackupTarget | None, vault: Vault, url: str
+) -> set[str]:
+    """Return the ids of a target's backups, of which its new place must have at least one.
+
+    None are needed on a vault that has the target's passphrase, because that compares it.
+    """
+    if known is None or (known.vault, known.url) == (vault.id, url):
+        return set()
+    every = (stored.record for stored in context.state.all_of(BackupSeries))
+    ids = {backup.id for series in every if series.target == known.id for backup in series.backups}
+    if not ids:
+        return ids
+    status = await context.vaults(vault, ReadStatus())
+    assert isinstance(status, VaultStatus), "the answer to this request"
+    return set() if any(state.target == known.id for state in status.targets) else ids

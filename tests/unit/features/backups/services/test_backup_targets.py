@@ -5,6 +5,7 @@ from __future__ import annotations
 from datetime import timedelta
 from typing import Any
 
+import pytest
 from msgspec.structs import replace
 
 from controlplane.features.backups.commands.backup_targets import (
@@ -12,7 +13,7 @@ from controlplane.features.backups.commands.backup_targets import (
     DropLostSeries,
 )
 from controlplane.features.backups.services.backup_adoption import AdoptedBackupTarget
-from shared.messages.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget
+from shared.messages.vault import AdoptTarget, ForgetTarget, FoundSeries, MakeTarget, TargetState
 from shared.model import DEFAULT_TENANT
 from shared.records.backups import (
     Backup,
@@ -131,6 +132,35 @@ async def test_adopting_a_target_in_another_vault_keeps_its_known_backups() -> N
     # The first backup is gone, and with it the base; one that was made meanwhile stays.
     assert (series.backups, series.base) == (judged(checked, backup(3), later), "")
     assert vault.asked[-1] == ("cellar", ForgetTarget(target=target))
+
+
+@pytest.mark.parametrize(
+    ("new_vault", "is_registered"), [("attic", False), ("cellar", False), ("cellar", True)]
+)
+async def test_place_without_a_targets_backups_is_refused_unless_its_passphrase_is_known(
+    new_vault: str, is_registered: bool
+) -> None:
+    world, vault = world_with_vault("cellar", "attic")
+    target = (await world.call("POST backup-targets", NIGHTLY))["id"]
+    known = BackupSeries(
+        id=f"vm-1.{target}", vm="vm-1", vm_name="web", target=target, backups=(backup(1),)
+    )
+    world.state.put(known, world.state.revision)
+    vault.found = (series_of(1, backup(2)),)
+    vault.targets = (TargetState(target=target, url="/backup"),) * is_registered
+    order = ADOPTED | {"vault": new_vault, "url": "/old"}
+
+    answer = await world.call(
+        "POST backup-targets/actions/adopt", order, 0 if is_registered else 409
+    )
+
+    if is_registered:  # The vault has compared the passphrases, so this is an old copy.
+        assert answer["url"] == "/old"
+        return
+    assert "adopt it under another name" in answer["detail"]
+    assert world.state.find(BackupTarget, target).url == "/backup"
+    assert world.state.find(BackupSeries, known.id) == known
+    assert vault.asked[-1] == (new_vault, ForgetTarget(target=target))
 
 
 async def test_a_deleted_target_is_forgotten_even_if_its_vault_is_lost() -> None:
