@@ -57,11 +57,16 @@ class Departed(Struct, frozen=True, gc=False):
 
 
 class MovedVolume(Struct, frozen=True, kw_only=True, gc=False):
-    """A disk that is an attached volume."""
+    """A disk that is an attached volume.
+
+    ``source_id`` is the volume's id at the source. Only a standby VM has it, since another volume
+    may take a disk's name between two copies.
+    """
 
     disk: str
     name: str
     protected: bool = False
+    source_id: str | None = None
 
 
 class Arrival(Struct, frozen=True, kw_only=True, gc=False):

@@ -243,7 +243,11 @@ def replaced_vm(records: RecordView, uuid: str) -> Vm | None:
 
 def copied_disks(vm: Vm) -> tuple[StandbyDisk, ...]:
     """Return the disks of an arriving VM, as the series of its copies has them."""
+    arrival = vm.transit.arrival if vm.transit else None
+    ids = {volume.disk: volume.source_id for volume in (arrival.volumes if arrival else ())}
     return tuple(
-        StandbyDisk(name=disk.name, pool=disk.pool, size_gib=disk.size_gib)
+        StandbyDisk(
+            name=disk.name, pool=disk.pool, size_gib=disk.size_gib, volume=ids.get(disk.name)
+        )
         for disk in vm.spec.disks
     )

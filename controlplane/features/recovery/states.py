@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from datetime import datetime, timedelta
 
+from controlplane.commands.peers.transit import copied_disks
 from controlplane.features.recovery.rules import (
     Records,
     data_as_of,
@@ -45,7 +46,8 @@ def state_of(
         since, is_expected = data_as_of(standby, copy, source, now), True
         broken = "its node lacks files of its newest copy" if member.is_broken else ""
         barred = why_no_failover(standby, None) or broken or unfit
-        if {disk.name for disk in standby.vm.spec.disks} - {disk.name for disk in copy.disks}:
+        copied = {(disk.name, disk.volume) for disk in copy.disks}
+        if any((disk.name, disk.volume) not in copied for disk in copied_disks(standby.vm)):
             outdated = "its newest copy lacks a disk that was added since"
     # A first copy may take hours, or wait for those of other VMs.
     is_overdue = is_expected and now - since > timedelta(seconds=INTERVALS_MAX * plan.every_s)

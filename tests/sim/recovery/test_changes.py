@@ -55,6 +55,35 @@ def test_disks_are_added_grown_and_removed() -> None:
     play(story)
 
 
+@pytest.mark.parametrize("is_copied", [False, True])
+def test_volume_in_the_place_of_another_gets_none_of_its_data(is_copied: bool) -> None:
+    async def story(sites: Sites) -> None:
+        berlin, rome = sites.berlin, sites.rome
+        await sites.add()
+        for name in ("old", "new"):
+            await berlin.ask("POST", "/volumes", {"name": name, "size_gib": 1})
+        await berlin.do("POST", "/volumes/old/actions/attach", {"vm": "web", "disk": "vdb"})
+        await sites.protect()
+        first = sites.copies()[-1]
+        sites.cut(calls=False)
+        await berlin.do("POST", "/volumes/old/actions/detach", {})
+        await berlin.do("POST", "/volumes/new/actions/attach", {"vm": "web", "disk": "vdb"})
+        await rome.until(lambda: [v.name for v in rome.vm().transit.arrival.volumes] == ["new"])
+        if is_copied:
+            sites.heal()
+            await rome.until(lambda: sites.copies()[-1].at > first.at, 300)
+            assert sites.copies()[-1].why_whole
+        sites.power_off(berlin)
+        await asyncio.sleep(SILENCE_S)
+        await sites.finish("failover")
+        volumes = (await rome.ask("GET", "/volumes"))["items"]
+        assert [volume["name"] for volume in volumes] == ["new"] * is_copied
+        sites.heal()
+        sites.power_on(berlin)
+
+    play(story)
+
+
 def test_added_disk_counts_from_its_first_copy() -> None:
     async def story(sites: Sites) -> None:
         await sites.add()

@@ -24,7 +24,9 @@ TRANSIT = journals.Transit(
         source_epoch=3,
         node="node-1",
         copy="copy-1",
-        volumes=(journals.MovedVolume(disk="data", name="shop", protected=True),),
+        volumes=(
+            journals.MovedVolume(disk="data", name="shop", protected=True, source_id="volume-2"),
+        ),
         protected=True,
         is_void=True,
         uuid="00000000-0000-0000-0000-000000000002",

@@ -96,7 +96,8 @@ class LiftStandby(Struct, frozen=True, kw_only=True):
         standby = standby_of(transaction, transaction.find(RecoveryMember, self.member_id))
         if standby is None or standby.member.failover is None or standby.series != self.series:
             raise StateConflict("the VM or its copies have changed")
-        vm, transit = as_copied(standby.vm, self.copy), held(standby)
+        transit = _with_copied_volumes(held(standby), self.copy)
+        vm = replace(as_copied(standby.vm, self.copy), transit=transit)
         if transit.arrival is None or transit.arrival.copy != self.copy.id:
             raise StateConflict("another copy was chosen")
         if self.copy.firmware:
@@ -182,6 +183,15 @@ def fail_over(
     transaction.event("vm.failed_over", vm.id, by, tenant=vm.tenant, peer=member.source.peer)
     put_vm(transaction, replace(vm, recovered_from=member.source))
     cancel_move(transaction, vm)
+
+
+def _with_copied_volumes(transit: Transit, copy: StandbyCopy) -> Transit:
+    """Leave out the volumes attached after a copy: its disk of that name has other data."""
+    if (arrival := transit.arrival) is None:
+        return transit
+    copied = {(disk.name, disk.volume) for disk in copy.disks}
+    volumes = tuple(moved for moved in arrival.volumes if (moved.disk, moved.source_id) in copied)
+    return replace(transit, arrival=replace(arrival, volumes=volumes))
 
 
 def as_copied(vm: Vm, copy: StandbyCopy) -> Vm:

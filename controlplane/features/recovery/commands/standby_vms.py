@@ -70,8 +70,10 @@ class FollowOriginal(Struct, frozen=True, kw_only=True):
         assert vm.transit is not None, "it is held"
         assert vm.transit.arrival is not None, "it is held"
         found = self.found
+        ids = {disk.name: disk.volume for disk in found.spec.disks}
+        volumes = tuple(replace(moved, source_id=ids.get(moved.disk)) for moved in found.volumes)
         arrival = replace(
-            vm.transit.arrival, plan=member.plan, volumes=found.volumes, protected=found.protected
+            vm.transit.arrival, plan=member.plan, volumes=volumes, protected=found.protected
         )
         vm = replace(
             vm,

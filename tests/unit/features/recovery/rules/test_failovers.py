@@ -18,14 +18,16 @@ from controlplane.features.recovery.commands.members import (
 )
 from controlplane.features.recovery.commands.standby_vms import BeginCopy, retained
 from controlplane.features.recovery.rules import chosen_copy, recovery_of
-from shared.journals.peers import TransitStage
+from controlplane.features.recovery.states import state_of
+from shared.journals.peers import MovedVolume, TransitStage
 from shared.journals.recovery import FAILOVER, MIGRATE
 from shared.model import Node, NodeState, Power
 from shared.parts.restores import NodeRecovery, Restored, UnrecordedVm
 from shared.records.peering.recovery import RecoverySource
 from shared.records.standbys import StandbySeries
+from shared.records.volumes import Volume
 from tests.worlds.commands.replication import MARK, PLAN, begin
-from tests.worlds.commands.transit import ROME, ROOT
+from tests.worlds.commands.transit import ROME, ROOT, Automatic
 from tests.worlds.core.world import BORN
 
 
@@ -245,6 +247,34 @@ def test_lifted_vm_has_the_disks_of_its_copy(world, index, disks, goes_back):
     assert (vm.transit, vm.spec.power, vm.recovered_from.vm) == (None, Power.RUNNING, "vm-web")
     assert (vm.generation_id != before.vm.generation_id) is goes_back
     assert not world.state.standby_series_of(vm.id)
+
+
+@pytest.mark.parametrize("new_name", ["a", "b"])
+@pytest.mark.parametrize("index", [0, 1])
+def test_volume_is_made_only_of_a_copy_of_that_volume(world, index, new_name):
+    def attach(volume_id: str, name: str) -> None:
+        follow = world.follow(disks=(ROOT, replace(ROOT, name="vdb")))._command
+        spec = follow.found.spec
+        spec = replace(spec, disks=(ROOT, replace(spec.disks[1], volume=volume_id)))
+        found = replace(follow.found, spec=spec, volumes=(MovedVolume(disk="vdb", name=name),))
+        world.apply(Automatic(replace(follow, found=found)))
+
+    def state() -> str:
+        return state_of(world.state, PLAN, world.member(), world.clock.now())[0]
+
+    world.replicated(copies=0)
+    attach("volume-1", "a")
+    world.apply(world.next_copy())
+    attach("volume-2", new_name)
+    before_copy = state()
+    world.apply(world.next_copy())
+    after_copy, standby = state(), world.standby()
+
+    world.apply(world.decide_failover(standby.series.copies[index]))
+
+    assert [stored.record.name for stored in world.state.all_of(Volume)] == [new_name] * index
+    assert [disk.name for disk in world.vm(standby.vm.id).spec.disks] == ["root", "vdb"]
+    assert (before_copy, after_copy) == ("outdated", "current")
 
 
 def test_hold_is_not_lifted_without_a_failover(world):
