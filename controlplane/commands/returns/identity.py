@@ -151,6 +151,13 @@ def _connected(transaction: Transaction, vm: Vm, before: tuple[Port, ...]) -> tu
             wish = replace(nic, mac=was.mac, address=address, virtual_ips=was.virtual_ips)
             faults: list[FieldError] = []
             port = plain_port(transaction, vm.tenant, vm.id, wish, was.mac, ports, "", faults)
+            if was.ovn is not None and port.ovn is None:
+                # The name may now mean a network that other tenants share.
+                raise StateConflict(
+                    f"{vm.name!r} cannot get its NIC {was.mac} back: the overlay network "
+                    f"{was.network!r} no longer exists: create it again (novacron network create "
+                    f"{was.network} --overlay)"
+                )
             if not faults:
                 break
         else:

@@ -309,7 +309,9 @@ def _connected(
             mac if "/mac" in taken else before.mac, None if "/address" in taken else address
         )
     had_record = before.bridge or before.nat or before.ovn
-    if faults or (had_record and not (port.bridge or port.nat or port.ovn)):
+    # The name of a private overlay network may now mean a network that other tenants share.
+    is_exposed = before.ovn is not None and port.ovn is None
+    if faults or is_exposed or (had_record and not (port.bridge or port.nat or port.ovn)):
         why = faults[0].message if faults else "that network was deleted"
         notes.append(f"its NIC {before.mac} in network {before.network!r} is left out: {why}")
         return None

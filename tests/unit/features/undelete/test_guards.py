@@ -14,7 +14,7 @@ from shared.records.deleted import Deleted
 from shared.records.images import Image
 from shared.records.network.routers import FloatingIp
 from tests.worlds.api.deleted import deleted_vm, report_removal, running_vm, used_volume
-from tests.worlds.api.world import SYSTEM, World
+from tests.worlds.api.world import SYSTEM, World, new_vm
 from tests.worlds.core.tables import DATES
 from tests.worlds.features.routing_api_world import RoutingApiWorld
 
@@ -81,6 +81,28 @@ async def test_record_that_waits_for_a_node_excuses_no_violation_of_a_rule(world
     await world.call("POST admission-rules", rule)
 
     assert (await world.call(UNDELETE, None, 422))["code"] == "rule_violated"
+
+
+@pytest.mark.parametrize("is_overlay", [False, True])
+async def test_nic_of_a_deleted_overlay_network_joins_no_shared_one_of_its_name(is_overlay):
+    world = RoutingApiWorld()
+    await world.overlay("back", subnet="10.0.1.0/24")
+    # The default security group would not fit a bridged network.
+    nics = [{"network": "back", "unfiltered": True}]
+    vm_id = (await world.call("POST vms", new_vm("web-1", nics=nics)))["target"]
+    world.run(vm_id, world.node_id)
+    await world.call("DELETE vms/web-1")
+    report_removal(world, vm_id)
+    await world.call("DELETE networks/back")
+    if is_overlay:
+        await world.overlay("back", subnet="10.0.1.0/24")
+    else:
+        await world.bridged("back")
+
+    notes = (await world.call(UNDELETE))["notes"]
+
+    assert len(world.vm("web-1").ports) == is_overlay
+    assert ["is left out" in note for note in notes] == ([] if is_overlay else [True])
 
 
 @pytest.mark.parametrize("since", ["nothing", "load balancer", "no router"])

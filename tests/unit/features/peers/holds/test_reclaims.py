@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.network.routing import floating_target
+from controlplane.commands.resources.networks import DeleteNetwork
 from controlplane.commands.returns.identity import GiveBack
 from controlplane.commands.vm.vms import DeleteVm
 from controlplane.services.spec.validation import name_faults
@@ -143,6 +144,23 @@ def test_reclaim_keeps_virtual_ips_apart_from_a_new_address_and_names_lost_ones(
     (port,) = world.vm(old.id).ports
     assert (port.address, port.virtual_ips) == ("10.0.0.12/24", ("10.0.0.11",))
     assert "10.9.9.9 is no longer free" in str(list(world.state.history.values()))
+
+
+def test_old_vm_gets_no_shared_network_in_place_of_its_overlay_network(world):
+    lan = world.state.find(Network, "network-1")
+    overlay = replace(lan, id="network-9", tenant="default", ovn=OvnNetwork(key=1, mtu=1400))
+    world.put(overlay)
+    old = world.vm(world.leaving("migrated", world.guest(nics=(replace(LAN, unfiltered=True),))))
+    new_id = world.held(old, received=False)
+    world.apply(DeleteVm(vm_id=new_id, by=USER))
+    world.removed(new_id)
+    world.apply(DeleteNetwork(network_id=overlay.id, by=USER))
+
+    assert "network create lan --overlay" in str(world.refused(reclaim(old.id)))
+
+    world.put(replace(overlay, id="network-10"))
+    world.apply(reclaim(old.id))
+    assert world.vm(old.id).ports[0].ovn.network == "network-10"
 
 
 def test_returned_vm_gets_the_floating_ip_of_the_old_one(world):
