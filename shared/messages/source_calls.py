@@ -45,7 +45,8 @@ class InspectGuests(Struct, frozen=True, kw_only=True, tag="look_at_guests"):
     """Answered with ``GuestsSeen``, as they were after the request came.
 
     With ``decided``, no earlier request for these VMs is still being carried out then.
-    ``uuids`` are in the order of ``keys``; vSphere searches a missing VM by its UUID.
+    ``uuids`` are in the order of ``keys``; vSphere searches a missing VM by its UUID. At
+    Proxmox VE, a VM is gone if its id belongs to a VM with another UUID.
     """
 
     place: SourcePlace

@@ -8,18 +8,23 @@ import json
 import sys
 import threading
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from shared.errors import ValidationFailed
 from shared.parts.import_sources import SourcePlace
 from tests.source_tree import files, imports, nodes, text
+from tests.vault.played_proxmox import PlayedProxmox
 from vault.importer import programs
+from vault.importer.found_vms import read_guests
 from vault.importer.libvirt_host import last_start
+from vault.importer.main import carry_out
 from vault.importer.proxmox_host import ProxmoxHost
 from vault.source_answers import decode_guests, decode_vms
 from vault.source_routes import SourceRoutes, SourceUrl, parse_url
 
+UUID, OTHER_UUID = "5b1e0c1a-7d2f-4c3b-9a10-0000000000aa", "5b1e0c1a-7d2f-4c3b-9a10-0000000000bb"
 # Came with Python 3.7 to 3.11, and are easily used.
 NEWER_MODULES = {"__future__", "contextvars", "dataclasses", "graphlib", "tomllib", "zoneinfo"}
 NEWER_NAMES = {
@@ -107,6 +112,57 @@ def test_proxmox_definition_is_read_from_its_file(tmp_path: Path) -> None:
     (tmp_path / "100.conf").write_text("name: web\ncores: 3\n")
 
     assert ProxmoxHost(tmp_path).describe("100").vm["vcpus"] == 3
+
+
+@pytest.fixture
+def node(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> PlayedProxmox:
+    played = PlayedProxmox(tmp_path)
+    played.install(tmp_path)
+    for name, value in (played.environment | {"PATH": str(tmp_path)}).items():
+        monkeypatch.setenv(name, value)
+    return played
+
+
+@pytest.mark.parametrize("uuid", [UUID, OTHER_UUID])
+def test_proxmox_vm_is_reported_and_released_only_with_the_imports_uuid(
+    node: PlayedProxmox, tmp_path: Path, uuid: str
+) -> None:
+    node.add_vm(100, "web", {}, lock="migrate", config=[f"smbios1: uuid={uuid}"])
+    look = {"do": "look", "keys": ["100"], "uuids": {"100": UUID}, "is_decided": False}
+    release = {"do": "release", "source": str(tmp_path), "key": "100", "uuid": UUID}
+    release |= {"start": True, "autostart": False}
+
+    seen = [carry_out(ProxmoxHost(tmp_path), order, Mock())["guests"] for order in (look, release)]
+
+    is_own = uuid == UUID
+    assert ["100" in guests for guests in seen] == [is_own, is_own]
+    assert (node.vm(100)["running"], not node.vm(100)["lock"]) == (is_own, is_own)
+
+
+def test_proxmox_guest_is_not_gone_unless_both_uuids_are_known_and_differ(
+    node: PlayedProxmox, tmp_path: Path
+) -> None:
+    other = f"smbios1: uuid={OTHER_UUID}"
+    definitions = {
+        "101": f"smbios1: uuid={UUID.upper()}",
+        "102": "cores: 2",
+        "103": "smbios1: uuid=00000000-0000-0000-0000-000000000000",
+        "104": f"{other}\n[snapshot]\nsmbios1: uuid={UUID}",
+        "105": f"cores: 2\n[PENDING]\n{other}",
+        "106": other,  # The import has no UUID.
+        "107": other,  # It cannot be read.
+    }
+    for key, definition in definitions.items():
+        node.add_vm(int(key), f"vm-{key}", {}, running=True)
+        (tmp_path / f"{key}.conf").write_text(definition)
+    (tmp_path / "107.conf").unlink()
+    with node.state() as state:
+        state["broken"] = ["qm config"]
+    uuids = dict.fromkeys(definitions, UUID) | {"106": ""}
+
+    seen = read_guests(ProxmoxHost(tmp_path), list(uuids), uuids)
+
+    assert {key: guest["power"] for key, guest in seen.items()} == dict.fromkeys(uuids, "running")
 
 
 def test_work_that_hangs_holds_up_no_other(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -47,9 +47,15 @@ def read_guests(
     """Return the ``OldGuest`` of each of these VMs, unless it is gone for certain.
 
     With ``uuids``, missing VMs are searched. What is found may be a copy, so it counts as off only
-    with the import's note, and never for a request on which the right to run depends.
+    with the import's note, and never for a request on which the right to run depends. A VM is
+    also gone if its key now belongs to a VM with another UUID.
     """
     states = host.states(keys) if keys else {}
+    states = {
+        key: state
+        for key, state in states.items()
+        if not is_another_vm(host, key, state, (uuids or {}).get(key, ""))
+    }
     missing = {key: (uuids or {}).get(key, "") for key in keys if key not in states}
     for key, found in (host.find_again(missing) if missing and uuids is not None else {}).items():
         twins = found.values()
@@ -63,6 +69,11 @@ def read_guests(
         for key in keys
         if key in states or not host.is_gone(key)
     }
+
+
+def is_another_vm(host: Host, key: str, state: VmState, uuid: str) -> bool:
+    """Return whether the VM that has a key is proven not to be the one with ``uuid``."""
+    return not _OUT_OF_REACH & set(dict(state.obstacles)) and host.is_replaced(key, uuid)
 
 
 def find_successor(host: Host, key: str, uuid: str) -> Optional[Tuple[str, VmState]]:

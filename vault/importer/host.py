@@ -71,6 +71,10 @@ class Host(abc.ABC):
         """Return whether a VM that ``states`` has not returned is gone for certain."""
         return True
 
+    def is_replaced(self, key: str, uuid: str) -> bool:
+        """Return whether a key is certain to belong to another VM than the one with ``uuid``."""
+        return False
+
     def find_again(self, uuids: Mapping[str, str]) -> Dict[str, Dict[str, VmState]]:
         """Return the VMs that have the UUIDs of missing ones, by the missing and the new keys."""
         return {}

@@ -16,7 +16,7 @@ from vault.importer import frames, mutex, programs
 from vault.importer.disk_copy import copy_disks
 from vault.importer.files_host import FilesHost
 from vault.importer.formats.described import Unfit
-from vault.importer.found_vms import describe_all, find_successor, read_guests
+from vault.importer.found_vms import describe_all, find_successor, is_another_vm, read_guests
 from vault.importer.frames import SourceRequestFailed, SourceSilent
 from vault.importer.host import FORBID_SHUTDOWN, OFF, RUNNING, Host, VmState
 from vault.importer.libvirt_host import LibvirtHost
@@ -178,6 +178,8 @@ def _release(host: Host, order: Order, link: VaultLink) -> Any:
             _start(host, new_key, state, order)
             host.unlock(new_key, state, order["autostart"])
             return {"guests": {key: read_guests(host, [new_key])[new_key]}}
+        if is_another_vm(host, key, state, order["uuid"]):
+            return {"guests": {}}
         _check_readable(state)
         host.unlock(key, state, order["autostart"])
         _start(host, key, state, order)

@@ -29,6 +29,7 @@ TASKS_MAX = 10000
 # Tasks after which the guest may have run, or its disks are others.
 _STARTS = ("qmstart", "qmrollback", "qmrestore")
 _REFUSED = re.compile(r"VM is locked|already running")
+_UUID = re.compile(r"^smbios1:.*\buuid=([0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12})", re.M)
 _VOLUME = re.compile(
     r"^(?:ide|sata|scsi|virtio|efidisk|tpmstate)[0-9]+: *"
     r"(?:\S*?(?:file|volume)=)?([\w.-]+:[^,\s]+)",
@@ -93,6 +94,18 @@ class ProxmoxHost(Host):
     def describe(self, key: str) -> Described:
         text = self._definitions.get(key) or self._read_definition(key)
         return proxmox_conf.describe(key, text, self._path_of)
+
+    def is_replaced(self, key: str, uuid: str) -> bool:
+        """Proxmox gives the id of a destroyed VM to the next new one."""
+        try:
+            text = self._read_definition(key).lower() if uuid else ""
+        except SourceRequestFailed:
+            return False
+        present = _UUID.search(text.partition("\n[")[0])
+        # Placeholders such as all zeros identify nothing.
+        is_known = present is not None and len(set(present.group(1).replace("-", ""))) > 2
+        # A snapshot with the UUID shows that the VM is the same, and only its UUID was changed.
+        return is_known and uuid.replace("-", "").lower() not in text.replace("-", "")
 
     def shut_down(self, key: str) -> None:
         """Return once Proxmox has the task: a `qm` that is late would stop a later guest."""

@@ -147,6 +147,7 @@ class SimulatedSources:
             self.admit(request.place.source, key, request.decided or (0, 0))
         source = self.entered(request.place)
         vms = [source.vms[key] for key in keys if key in source.vms]
+        vms = [vm for vm in vms if not _is_another_vm(source, vm, request)]
         for vm in vms:
             _act(source, vm, request)
         if isinstance(request, LockGuest):
@@ -174,6 +175,15 @@ class SimulatedSources:
             raise SourceUnreachable(f"{url} cannot be reached")
         source.refresh()
         return source
+
+
+def _is_another_vm(source: SimulatedSource, vm: OldVm, request: Question) -> bool:
+    """Return whether Proxmox VE has given the id of the requested VM to another one."""
+    uuid = request.uuid if isinstance(request, ReleaseGuest) else ""
+    if isinstance(request, InspectGuests):
+        uuid = dict(zip(request.keys, request.uuids, strict=False)).get(vm.found.key, "")
+    is_other = bool(uuid) and vm.found.uuid.lower() not in ("", uuid)
+    return is_other and source.url.startswith("proxmox:")
 
 
 def _act(source: SimulatedSource, vm: OldVm, request: Question) -> None:

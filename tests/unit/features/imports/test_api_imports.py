@@ -287,6 +287,18 @@ async def test_other_vm_under_the_same_id_is_neither_copied_nor_stopped() -> Non
     ]
 
 
+async def test_other_vm_that_runs_under_the_same_id_does_not_keep_an_import() -> None:
+    world = ImportWorld()
+    await world.start()
+    world.old.found = replace(FOUND, uuid=FOUND.uuid.replace("0100", "0200"))
+    world.old.locked = False
+    world.old.start()
+
+    await world.ask_api("DELETE", IMPORT)
+
+    assert not list(world.state.all_of(Import))
+
+
 async def test_restored_twin_and_old_guest_keep_each_other_out() -> None:
     world = ImportWorld()
     await world.start()
