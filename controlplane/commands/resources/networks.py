@@ -22,6 +22,8 @@ from shared.derived.vm_properties import ports_of
 from shared.errors import FieldError, InUse, StateConflict, ValidationFailed
 from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.attachments import Port
+from shared.records.clouds import Cloud
+from shared.records.identity import Share
 from shared.records.networks import Network
 from shared.records.vm_groups import GroupVersion, VmGroup
 
@@ -108,7 +110,8 @@ def reserved_range_faults(outside: Iterable[Network], new: Network) -> Iterator[
 
 class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
     """Returns the network's id. Raises NotFound; StateConflict while a VM has a NIC in it; InUse
-    while a router or a floating IP has an address in it, or a VM group creates its members in it.
+    while a router or a floating IP has an address in it, a VM group creates its members in it,
+    or it restricts who may use a cloud's mapping.
     """
 
     network_id: str
@@ -131,7 +134,26 @@ class DeleteNetwork(Struct, frozen=True, kw_only=True, tag="delete_network"):
                 f"the VM group {group.name!r} creates its members in network {network.name!r}: "
                 "delete the group, or give it another template (novacron vm-group set)"
             )
+        _check_not_mapped(transaction, network)
         return delete_named(transaction, network, self.by)
+
+
+def _check_not_mapped(transaction: Transaction, network: Network) -> None:
+    """Raise InUse if a cloud's mapping would be open to all tenants without a network.
+
+    The mapping of an overlay network records its owner, and so stays closed.
+    """
+    is_restricted = network.trunk is not None or transaction.find(Share, network.id) is not None
+    if network.tenant or not is_restricted:
+        return
+    key = f"network:{network.name}"
+    for cloud in sorted(transaction.all_of(Cloud), key=lambda cloud: cloud.name):
+        if network.name in cloud.networks and key not in cloud.owners:
+            raise InUse(
+                f"cloud {cloud.name} maps network {network.name!r}, and without that network all "
+                "tenants could use the mapping: remove the mapping first (novacron cloud set "
+                f"{cloud.name} --unmap {key})"
+            )
 
 
 def release_from_groups(

@@ -163,6 +163,21 @@ async def test_mapping_of_a_tenants_image_is_closed_to_others_with_that_name(
     assert (seen.images, seen.account, list(seen.networks)) == ({}, "", ["lan"])
 
 
+async def test_restricted_network_is_not_deleted_while_a_cloud_maps_it(world: CloudWorld) -> None:
+    await world.call("POST tenants", {"name": "bank"})
+    for name in ("secure", "lan"):
+        await world.call("POST networks", {"name": name, "bridge": f"br-{name}"})
+    await world.call("PUT shares/network/secure", {"tenants": ["bank"]})
+    await world.call("PATCH clouds/amazon", {"networks": {"secure": "subnet-0bbb1234"}})
+
+    refused = await world.call("DELETE networks/secure", None, 409)
+
+    assert "novacron cloud set amazon --unmap network:secure" in refused["detail"]
+    await world.call("DELETE networks/lan")  # Its mapping is open to all tenants already.
+    await world.call("PATCH clouds/amazon", {"networks": {"secure": None}})
+    await world.call("DELETE networks/secure")
+
+
 async def test_limit_is_zero_by_default_and_also_covers_the_next_month(world: CloudWorld) -> None:
     await world.limit(None)
     assert (await world.create("web-1", 409))["code"] == "cloud_limit_exceeded"
