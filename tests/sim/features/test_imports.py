@@ -276,6 +276,23 @@ async def test_way_back_fails_in_time_if_the_vm_here_takes_no_shutdown(it: Impor
 
 
 @story
+async def test_rollback_that_is_cancelled_during_the_shutdown_starts_the_guest(
+    it: ImportBench,
+) -> None:
+    await it.end_of(await it.begin_start())
+    await asyncio.sleep(30)  # A guest that is still booting ignores its power button.
+    domain = it.cluster.nodes["node-1"].state.domains[it.witness.vm_of(it.old).domain_name]
+    back = await it.begin_back()
+    await it.until(lambda: domain.was_asked, look_s=0.001)
+
+    await it.cancel(back)
+
+    assert await it.end_of(back) is OperationState.CANCELLED
+    await asyncio.sleep(30)
+    assert (bool(it.witness.new_guests(it.old)), it.old.runs) == (True, False)
+
+
+@story
 async def test_way_back_lets_a_vm_be_deleted_whose_start_a_restore_has_ended(
     it: ImportBench,
 ) -> None:

@@ -36,13 +36,14 @@ from controlplane.sagas.context import (
     Writes,
 )
 from controlplane.sagas.vault_jobs import await_answer
+from shared.derived.live_changes import has_open_attempt
 from shared.derived.problems import problem, problem_of
 from shared.derived.source_commands import to_start
 from shared.derived.states import vm_phase
 from shared.errors import Unavailable
 from shared.messages.source_calls import ListVms
 from shared.model import Power, Vm, VmPhase
-from shared.records.imports import SourceKind
+from shared.records.imports import Import, SourceKind
 
 # How long to wait for the source at first. Short: nothing is stopped yet, and a user is waiting.
 ASK_LIMIT = timedelta(seconds=30)
@@ -107,6 +108,14 @@ async def _stop(context: StepContext) -> Outcome:
 
 
 async def _undo_stop(context: StepContext) -> Outcome:
+    """Wait for a guest that is shutting down, which would otherwise stay off."""
+    journal = journal_of(context.operation)
+    record = context.state.find(Import, context.operation.target)
+    vm = None if record is None else context.state.find(Vm, record.vm)
+    if vm is not None and journal.was_running and vm.spec.power is Power.STOPPED:
+        limit = timedelta(seconds=journal.shutdown_s) + STOP_LIMIT
+        if has_open_attempt(vm) and not context.is_over_limit(limit):
+            return Waits("its node has not confirmed that the guest has stopped")
     return Done(restart_imported_vm)
 
 
