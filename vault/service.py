@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import base64
 import logging
+import math
 import secrets
 import threading
 from collections.abc import Callable
@@ -84,6 +85,8 @@ PASSPHRASE_GROUPS, PASSPHRASE_GROUP = 5, 5
 KEEP_LIMIT_S = 290.0
 # Leftovers are freed once nothing has come to them for a day.
 SEARCH_PERIOD_S = 86400.0
+# The result of a slow deletion is retained for its repetition, which retention sends each minute.
+DELETION_RESULT_S = 600.0
 
 
 class _ArchivedVm(Struct, frozen=True):
@@ -95,6 +98,13 @@ class _ArchivedVm(Struct, frozen=True):
 
 class _Record(Struct, frozen=True):
     vm: _ArchivedVm = _ArchivedVm()
+
+
+class _Deletion(Struct):
+    """A deletion in progress, or one whose result no caller has got yet."""
+
+    result: Future[BackupsDeleted]
+    expires_s: float = math.inf
 
 
 class VaultService:
@@ -122,6 +132,8 @@ class VaultService:
         self._searched_s: dict[str, float] = {}
         self._making = threading.Lock()
         self._adoptions: dict[AdoptTarget, Future[TargetAdopted]] = {}
+        self._deleting = threading.Lock()
+        self._deletions: dict[DeleteBackups, _Deletion] = {}
         self._answers: dict[type[Any], Callable[[Any], VaultAnswer]] = {
             ReadStatus: self._read_status,
             MakeTarget: self._make_target,
@@ -154,6 +166,10 @@ class VaultService:
         """End and free what nobody comes for."""
         self.jobs.clean_up()
         self.sources.clean_up()
+        with self._deleting:
+            for asked, deletion in list(self._deletions.items()):
+                if deletion.expires_s < self._clock.boottime_s():
+                    del self._deletions[asked]
         self._find_leftovers()
         passphrases = {each.url: each.passphrase for each in self._targets.all()}
         self._engines.free_leftovers(passphrases.get, self._clock.boottime_s())
@@ -303,7 +319,41 @@ class VaultService:
         return RecordRead(record=found["record"].encode())
 
     def _delete(self, asked: DeleteBackups) -> BackupsDeleted:
+        """Delete backups; a repeated call waits for the same result."""
         check_ids(vm=asked.vm)
+        with self._deleting:
+            deletion = self._deletions.get(asked)
+            if deletion is None:
+                self._check_not_deleting(asked)
+                deletion = _Deletion(Future())
+                arguments = asked, deletion
+                threading.Thread(target=self._run_deletion, args=arguments, daemon=True).start()
+                self._deletions[asked] = deletion
+        try:
+            deletion.result.exception(ANSWER_LIMIT_S)
+        except NoResultYet:
+            raise Unavailable("the vault is still processing this request: retry") from None
+        with self._deleting:
+            if self._deletions.get(asked) is deletion:
+                del self._deletions[asked]
+        return deletion.result.result()
+
+    def _check_not_deleting(self, asked: DeleteBackups) -> None:
+        """Raise Unavailable if a request relies on a backup that is about to be deleted."""
+        for other, deletion in self._deletions.items():
+            is_same_series = (other.target, other.vm) == (asked.target, asked.vm)
+            doomed = set(other.backups).intersection(asked.relies_on)
+            if is_same_series and doomed and not deletion.result.done():
+                raise Unavailable(f"the vault is still deleting {min(doomed)}: retry")
+
+    def _run_deletion(self, asked: DeleteBackups, deletion: _Deletion) -> None:
+        try:
+            deletion.result.set_result(self._delete_in_engine(asked))
+        except BaseException as error:
+            deletion.result.set_exception(error)
+        deletion.expires_s = self._clock.boottime_s() + DELETION_RESULT_S
+
+    def _delete_in_engine(self, asked: DeleteBackups) -> BackupsDeleted:
         access = self._targets.get(asked.target).access
         if self._engines.is_saving(access["url"], asked.vm):
             raise Unavailable(
@@ -317,10 +367,16 @@ class VaultService:
                 **access,
                 "vm": asked.vm,
                 "backups": [backup for backup in asked.backups if backup not in in_use],
+                "relies_on": list(asked.relies_on),
                 "min_age_days": self._min_age_days,
-            }
+            },
+            limit_s=None,
         )
-        return BackupsDeleted(deleted=tuple(found["deleted"]), kept=found["kept"] | retained)
+        return BackupsDeleted(
+            deleted=tuple(found["deleted"]),
+            kept=found["kept"] | retained,
+            absent=tuple(found.get("absent", ())),
+        )
 
     def _keep_file(self, asked: KeepFile) -> Accepted:
         check_file(asked.kind, asked.name)
@@ -352,7 +408,7 @@ class VaultService:
         found = self._ask({"do": "read_file", **access, "kind": asked.kind, "name": asked.name})
         return FileRead(data=base64.b64decode(found["data"]))
 
-    def _ask(self, order: Order, limit_s: float = ANSWER_LIMIT_S) -> Any:
+    def _ask(self, order: Order, limit_s: float | None = ANSWER_LIMIT_S) -> Any:
         """Return an engine's result for short work. Raises NovacronError."""
         try:
             return self._engines.ask(order, limit_s)

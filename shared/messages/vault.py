@@ -169,12 +169,16 @@ class ReadRecord(Struct, frozen=True, kw_only=True, tag="read_record"):
 
 class DeleteBackups(Struct, frozen=True, kw_only=True, tag="delete"):
     """Answered with ``BackupsDeleted``: the vault refuses to delete what is younger than its own
-    configuration allows, by its own clock.
+    configuration allows, by its own clock. A repeated request joins a deletion in progress.
+
+    ``relies_on`` are the backups that make these dispensable: if one is absent, nothing is deleted.
+    A vault of 0.7 does not check that.
     """
 
     target: str
     vm: str
     backups: tuple[str, ...]
+    relies_on: tuple[str, ...] = ()
 
 
 class FileRetention(Struct, frozen=True, kw_only=True):
@@ -322,10 +326,13 @@ class FileRead(Struct, frozen=True, kw_only=True, tag="file"):
 
 
 class BackupsDeleted(Struct, frozen=True, kw_only=True, tag="deleted"):
-    """``kept`` has the reason for each backup that stays."""
+    """``kept`` has the reason for each backup that stays. ``absent`` are those of ``relies_on``
+    that the target does not have.
+    """
 
     deleted: tuple[str, ...] = ()
     kept: dict[str, str] = {}
+    absent: tuple[str, ...] = ()
 
 
 class Accepted(Struct, frozen=True, kw_only=True, tag="accepted"):

@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import contextlib
 import random
 import signal
+import time
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -21,6 +24,7 @@ from shared.messages.vault import (
     VerifyBackup,
 )
 from shared.records.backups import BackupMode
+from shared.runtime.clock import SystemClock
 from tests.vault.disks import (
     MIB,
     are_equal,
@@ -33,7 +37,9 @@ from tests.vault.disks import (
     write,
 )
 from tests.vault.saving import DISK_MIB, RECORD, TARGET, VM, order, restored, save
-from tests.vault.vault_process import VaultProcess
+from tests.vault.vault_process import WORK_LIMIT_S, VaultProcess
+from vault.engines import Engines
+from vault.service import VaultService
 
 
 @pytest.fixture(scope="module")
@@ -239,3 +245,41 @@ def test_deleting_frees_space_and_leaves_the_others(
     gone = vault.call(deletion, BackupsDeleted)
     assert set(gone.deleted) == {"backup-1", "backup-0"}
     assert are_equal(restored(vault, directory, "backup-7"), disk)
+
+
+def test_nothing_is_deleted_in_favour_of_an_absent_backup(vault: VaultProcess, disk: Path) -> None:
+    vm = "vm-pruned"
+    save(vault, order("backup-1", "vda", vm=vm), disk)
+    pruning = DeleteBackups(target=TARGET, vm=vm, backups=("backup-1",), relies_on=("backup-2",))
+    assert vault.call(pruning, BackupsDeleted) == BackupsDeleted(absent=("backup-2",))
+    assert vault.call(ReadRecord(target=TARGET, vm=vm, backup="backup-1"), RecordRead).record
+
+
+@pytest.fixture
+def impatient(
+    vault: VaultProcess, disk: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[VaultService]:
+    """Return a vault in this process, for which every deletion takes longer than a call."""
+    monkeypatch.setattr("vault.service.ANSWER_LIMIT_S", 0.0)
+    save(vault, order("backup-1", "vda", vm="vm-slow"), disk)
+    vault.stop()
+    engines = Engines(vault.state_dir / "borg", "impatient")
+    yield VaultService(engines, vault.state_dir, 0.0, SystemClock())
+    engines.stop()
+    vault.start()
+
+
+def test_a_repeated_deletion_gets_the_result_of_a_slow_one(impatient: VaultService) -> None:
+    deletion = DeleteBackups(target=TARGET, vm="vm-slow", backups=("backup-1",))
+    with pytest.raises(Unavailable, match="still processing"):
+        impatient.answer(deletion)
+    pruning = DeleteBackups(target=TARGET, vm="vm-slow", backups=(), relies_on=("backup-1",))
+    with pytest.raises(Unavailable, match="still deleting backup-1"):
+        impatient.answer(pruning)
+
+    answer, deadline_s = None, time.monotonic() + WORK_LIMIT_S
+    while answer is None and time.monotonic() < deadline_s:
+        time.sleep(0.05)
+        with contextlib.suppress(Unavailable):
+            answer = impatient.answer(deletion)
+    assert answer == BackupsDeleted(deleted=("backup-1",))

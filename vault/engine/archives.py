@@ -97,17 +97,20 @@ def _explain_lack_of_space(place: Place) -> Iterator[None]:
 
 
 def delete(
-    place: Place, name: str, archives: Iterable[str], min_age_days: float
+    place: Place, name: str, archives: Iterable[str], min_age_days: float, relies_on: Iterable[str]
 ) -> Mapping[str, Any]:
     """Delete archives that are old enough; return the names of those that are gone.
 
-    An unfinished copy goes with the last backup.
+    An unfinished copy goes with the last backup. Nothing is deleted unless all archives in
+    ``relies_on`` exist.
     """
     deleted: list[str] = []
     retained: dict[str, str] = {}
     if not place.is_remote:
         free_space.release_reserve(place.url)
     with _explain_lack_of_space(place), writing(place, name) as opened:
+        if absent := [backup for backup in relies_on if backup not in opened.manifest.archives]:
+            return {"deleted": [], "kept": {}, "absent": absent}
         for each in archives:
             info = opened.manifest.archives.get(each)
             if info is None:

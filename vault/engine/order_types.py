@@ -64,6 +64,7 @@ class DeleteOrder(Access):
     do: Literal["delete"]
     vm: str
     backups: list[str]
+    relies_on: list[str]
     min_age_days: float
 
 

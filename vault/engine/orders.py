@@ -69,7 +69,9 @@ def execute(order: Order, descriptors: list[int], channel: Channel) -> None:
 def _delete(place: Place, order: DeleteOrder, channel: Channel) -> None:
     name = order["vm"]
     try:
-        result = archives.delete(place, name, order["backups"], order["min_age_days"])
+        result = archives.delete(
+            place, name, order["backups"], order["min_age_days"], order["relies_on"]
+        )
     except Repository.DoesNotExist:
         if order["backups"]:
             raise

@@ -17,7 +17,10 @@ _Period = Callable[[datetime], Any]
 
 
 def surplus(
-    series: BackupSeries, plans: Mapping[str, BackupPlan], now: datetime
+    series: BackupSeries,
+    plans: Mapping[str, BackupPlan],
+    now: datetime,
+    absent: Collection[str] = (),
 ) -> tuple[str, ...]:
     """Return the backups of a series that can go, oldest first.
 
@@ -25,13 +28,15 @@ def surplus(
     that was deleted or is paused, and the one that the next backup goes on from. A copy of many
     moments is of no other use than that. A backup that lacks disks displaces no complete one,
     and one that is dated after ``now`` no earlier one. What an unusual backup holds stays.
+    Those that are ``absent`` from the target displace none, and are not returned.
     """
     if series.expired:
         return tuple(backup.id for backup in series.backups)
     of_plan: dict[tuple[str, bool], list[Backup]] = defaultdict(list)
     for backup in series.backups:
-        of_plan[backup.plan, is_postdated(backup.at, now)].append(backup)
-    retained = {series.base, *held_backups(series.backups, now)}
+        if backup.id not in absent:
+            of_plan[backup.plan, is_postdated(backup.at, now)].append(backup)
+    retained = {series.base, *absent, *held_backups(series.backups, now)}
     for (plan_id, _), backups in of_plan.items():
         plan = plans.get(plan_id)
         if plan is None or plan.paused:

@@ -431,6 +431,8 @@ class SimulatedVault:
 
     def _delete(self, request: DeleteBackups) -> BackupsDeleted:
         archives = self.archives.get((request.target, request.vm), {})
+        if absent := tuple(name for name in request.relies_on if name not in archives):
+            return BackupsDeleted(absent=absent)
         oldest = self.clock.now() - timedelta(days=self.min_age_days)
         stored = {
             name: f"it is younger than {self.min_age_days:g} days, the vault's minimum age"

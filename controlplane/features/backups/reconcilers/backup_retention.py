@@ -1,6 +1,9 @@
 """Deletes the backups that plans no longer keep, also those of deleted VMs. Runs on the leader.
 
 The vault refuses what is younger than its own configuration allows; it is asked again later.
+
+The index may list a backup whose deletion was never confirmed. So each request names the backups
+that are to stay, and the vault deletes nothing unless it has them all.
 """
 
 from __future__ import annotations
@@ -10,6 +13,7 @@ import logging
 from datetime import datetime, timedelta
 
 from controlplane.commands.transaction import Author
+from controlplane.features.backups.anomaly import held_backups
 from controlplane.features.backups.commands.backup_index import ForgetBackup, ReadingJournal, Source
 from controlplane.features.backups.retention import surplus
 from controlplane.reconcilers.term_parts import TermParts
@@ -36,6 +40,8 @@ class DeleteSurplusBackups:
         self._term = term
         # For each series: the revision that was checked, and until when the result is valid.
         self._checked: dict[str, tuple[int, datetime]] = {}
+        # For each series whose pruning is unfinished: the backups that its target does not have.
+        self._absent: dict[str, tuple[str, ...]] = {}
 
     async def reconcile(self) -> None:
         now = self._term.clock.now()
@@ -49,16 +55,22 @@ class DeleteSurplusBackups:
                 continue
             if series.target in away:
                 continue
-            due = surplus(series, plans, now)
+            absent = self._absent.get(series.id, ())
+            due = surplus(series, plans, now, absent)
             if gone := self._unless_held(series, due):
                 if (series.vm, series.target) in self._busy():
                     continue  # The vault is about to write there, or to read one of them.
+                retained = tuple(b.id for b in series.backups if b.id not in (*due, *absent))
                 try:
-                    await self._delete(series, gone)
+                    newly_absent = await self._delete(series, gone, retained)
                 except Unavailable as error:
                     log.info("pruning of backups is postponed: %s", error)
                     away.add(series.target)
                     continue
+                if newly_absent:
+                    self._absent[series.id] = (*absent, *newly_absent)
+                    continue  # The next pass decides without them.
+            self._absent.pop(series.id, None)
             latest = self._term.state.get(BackupSeries, series.id)
             if latest is not None and gone == due:
                 self._checked[series.id] = (latest.revision, now + RECHECK_AFTER)
@@ -84,22 +96,32 @@ class DeleteSurplusBackups:
             if isinstance(saga := journal.saga, BackupJournal | ReadingJournal)
         }
 
-    async def _delete(self, series: BackupSeries, backups: tuple[str, ...]) -> None:
-        """Delete backups from the target, and then from the index. Raises Unavailable."""
+    async def _delete(
+        self, series: BackupSeries, backups: tuple[str, ...], retained: tuple[str, ...]
+    ) -> tuple[str, ...]:
+        """Delete backups from the target, and then from the index. Raises Unavailable.
+
+        Returns those of ``retained`` that the target does not have; then it has deleted nothing.
+        """
         target = self._term.state.find(BackupTarget, series.target)
         vault = None if target is None else self._term.state.find(Vault, target.vault)
         if vault is None:
-            return
-        request = DeleteBackups(target=series.target, vm=series.vm, backups=backups)
+            return ()
+        request = DeleteBackups(
+            target=series.target, vm=series.vm, backups=backups, relies_on=retained
+        )
         try:
             answer = await self._term.vaults(vault, request, DELETE_LIMIT_S)
         except Unavailable:
             raise
         except NovacronError as error:
             log.warning("%s cannot delete backups: %s", vault.name, error)
-            return
+            return ()
         assert isinstance(answer, BackupsDeleted), "each request has one kind of answer"
-        for backup in answer.deleted:
+        # The entry of an unusual backup carries its hold, also if the backup itself is absent.
+        held = held_backups(series.backups, self._term.clock.now())
+        lost = tuple(backup for backup in answer.absent if backup not in held)
+        for backup in (*answer.deleted, *self._unless_held(series, lost)):
             source = Source(series=series.id, backup=backup)
             try:
                 await self._term.applier.submit(ForgetBackup(source=source, by=Author("leader")))
@@ -107,3 +129,4 @@ class DeleteSurplusBackups:
                 raise
             except NovacronError as error:
                 log.info("%s stays in the index for now: %s", backup, error)
+        return answer.absent

@@ -22,6 +22,7 @@ from controlplane.features.backups.services.pending import pending_actions
 from shared.derived.backup_coverage import is_overdue
 from shared.errors import StateConflict
 from shared.journals.backups import BackupJournal, VerifyJournal
+from shared.messages.vault import DeleteBackups
 from shared.model import Node, Operation
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.parts.schedules import Schedule
@@ -203,6 +204,36 @@ async def test_vault_deletes_no_backup_from_before_a_hold_until_that_ends():
     assert list(world.vault.archives[TARGET, world.db]) == [newest.id]
 
 
+async def test_backup_whose_deletion_was_not_confirmed_displaces_no_other() -> None:
+    world = PlanWorld(keep=Keep(last=2, daily=0, weekly=0, monthly=0))
+    world.vault.min_age_days = 0
+    await asyncio.sleep(60)
+    for _ in range(4):
+        await later(86400, world.back_up_all())
+    _, older, deleted, newest = (backup.id for backup in world.series().backups)
+    world.vault.answer(DeleteBackups(target=TARGET, vm=world.db, backups=(deleted,)))
+
+    for _ in range(2):
+        await later(60, world.surplus.reconcile())
+    assert list(world.vault.archives[TARGET, world.db]) == [older, newest]
+    assert [backup.id for backup in world.series().backups] == [older, newest]
+
+
+async def test_absent_backup_from_before_a_hold_does_not_stop_the_pruning_of_new_ones() -> None:
+    world = PlanWorld(keep=Keep(last=1, daily=0, weekly=0, monthly=0))
+    world.vault.min_age_days = 0
+    await later(60, world.back_up())
+    for _ in range(2):
+        await later(86400, world.back_up_all())
+    absent, first_new, newest = world.series().backups
+    world.vault.answer(DeleteBackups(target=TARGET, vm=world.db, backups=(absent.id,)))
+    world.holds = [Hold(HoldCause.RESTORE, first_new.at)]
+
+    for _ in range(2):
+        await later(60, world.surplus.reconcile())
+    assert world.series().backups == (absent, newest)
+
+
 async def test_backup_from_a_clock_that_was_ahead_neither_ends_nor_displaces_later_ones():
     world = PlanWorld(keep=Keep(last=2, daily=0, weekly=0, monthly=0))
     world.vault.min_age_days = 0
@@ -216,7 +247,9 @@ async def test_backup_from_a_clock_that_was_ahead_neither_ends_nor_displaces_lat
 
     for _ in range(2):
         assert await later(86400, world.back_up_all()) == 1
-    _, *latest = world.vault.archives[TARGET, world.db]
+    archives = world.vault.archives[TARGET, world.db]
+    first, *latest = archives
+    archives[future.id] = archives[first]
     await world.surplus.reconcile()
     assert [backup.id for backup in world.series().backups] == [*latest, future.id]
 
