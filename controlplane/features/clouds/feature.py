@@ -12,6 +12,7 @@ from controlplane.features.clouds.secret import account_of, with_key
 from controlplane.features.clouds.services.clouds import CLOUDS
 from controlplane.features.clouds.services.resources import Listings
 from controlplane.features.clouds.services.vms import CLOUD_VMS, SerialLogs
+from controlplane.features.clouds.unanswered_starts import UnansweredStarts
 from controlplane.ports.registry import Ports
 from controlplane.reconcilers.identity.reencryption import Secrets
 from controlplane.services.clouds import CloudVms
@@ -28,6 +29,7 @@ def _defaults(ports: Ports) -> None:
     ports[CloudVms] = CLOUD_VMS
     ports[Providers] = NoProviders()
     ports[Pace] = Pace()
+    ports[UnansweredStarts] = UnansweredStarts()
     ports[Listings] = Listings()
     ports[SerialLogs] = SerialLogs()
 

@@ -8,7 +8,7 @@ from msgspec import Struct
 class Pace(Struct, frozen=True, kw_only=True):
     """The waits of a cloud's loop, in seconds.
 
-    ``settle_s``: after a creation without an answer, an instance can still appear for this long.
+    ``settle_s``: a creation or a start without an answer can still take effect for this long.
     It covers the time to send the request, the call, and a minute at the provider.
     ``gone_after_s`` is the time between two answers "no such instance" that together prove it;
     ``new_gone_after_s`` is for an instance that was never seen, which AWS may deny for minutes.

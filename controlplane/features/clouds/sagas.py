@@ -13,6 +13,7 @@ from controlplane.features.clouds.commands.clouds import check_transferable
 from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.secret import account_of
 from controlplane.features.clouds.tags import tag_prefix
+from controlplane.features.clouds.unanswered_starts import UnansweredStarts
 from controlplane.sagas.context import StepContext, StepFailed
 from shared.derived.problems import problem, problem_of
 from shared.errors import RecordUnreadable, StateConflict
@@ -56,8 +57,10 @@ class CloudCalls:
         self.artifacts += owned
 
     def why_start_may_arrive(self, instance_id: str) -> str:
-        """Return why "stopped" is no proof yet: an earlier leader may still send a VM's start."""
+        """Return why "stopped" is no proof yet: a start that was sent may still take effect."""
         parts = self._context.parts
+        if parts.ports[UnansweredStarts].may_arrive(self.cloud.id, instance_id):
+            return "the provider has not answered a start, and may still carry it out"
         is_managed = any(
             instance_of(vm).id == instance_id for vm in parts.state.vms_at(self.cloud.id)
         )

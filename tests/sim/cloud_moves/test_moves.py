@@ -11,6 +11,7 @@ from controlplane.features.backups.services.backup_requests import back_up_vm
 from controlplane.features.cloud_moves import services
 from controlplane.features.cloud_moves.schemas import CloudRestoreOrder
 from controlplane.features.clouds.checks import check_clouds
+from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.services.vms import get_price
 from controlplane.features.imports.schemas import ImportBack
 from controlplane.features.imports.services.imports import IMPORTS, roll_back
@@ -189,6 +190,22 @@ async def test_a_silent_provider_frees_no_original_without_a_person(bench: MoveB
     assert "--confirm-off" in (await bench.done(bench.back(), "failed")).error.detail
     await bench.done(bench.back(confirm_off=True))
     assert bench.vm("web").id == bench.original
+
+
+@story
+async def test_a_return_waits_for_a_start_that_got_no_answer(bench: MoveBench) -> None:
+    await bench.done(bench.migrate())
+    await bench.done(bench.act("shutdown", "web"))
+    await asyncio.sleep(Pace().settle_s)  # The leader is no longer new.
+    faults = ["late"]
+    bench.fault_of = lambda call: faults.pop() if call == "power" and faults else None
+    await bench.act("start", "web")
+    await bench.until(lambda: not faults, look_s=0.01)
+    await bench.done(bench.act("stop", "web"))
+
+    assert "is running" in (await bench.done(bench.back(), "failed")).error.detail
+    await bench.done(bench.back())
+    await only_original_runs(bench)
 
 
 @story

@@ -24,6 +24,7 @@ from controlplane.features.clouds.commands.progress import (
 from controlplane.features.clouds.pace import Pace
 from controlplane.features.clouds.reconcilers.inventory import Inventory
 from controlplane.features.clouds.services.vms import stay_notes, staying_disks
+from controlplane.features.clouds.unanswered_starts import UnansweredStarts
 from controlplane.features.clouds.user_data import user_data_of
 from controlplane.reconcilers.term_parts import TermParts
 from shared.derived.problems import problem, problem_of
@@ -174,11 +175,21 @@ class RequestSender:
         send_by_s = self._term.clock.boottime_s() + self._pace.send_within_s
         await self._begin(operation)
         try:
-            await self._api.power(found.id, action, send_by_s)
+            with self._tracked(action, found.id):
+                await self._api.power(found.id, action, send_by_s)
         except (CloudNotAsked, Overloaded):
             await self._term.applier.submit(RequestUnsent(operation_id=operation.id))
             raise
         await self._accepted(operation)
+
+    def _tracked(
+        self, action: PowerAction, instance_id: str
+    ) -> contextlib.AbstractContextManager[None]:
+        """Keep track of a start apart from its operation, which a stop may supersede."""
+        if action is not PowerAction.START:
+            return contextlib.nullcontext()
+        starts = self._term.ports[UnansweredStarts]
+        return starts.sending(self._cloud.id, instance_id, self._pace.settle_s)
 
     async def _delete(self, operation: Operation, vm: Vm) -> None:
         known, request = instance_of(vm), operation.steps[0].state
