@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 from datetime import timedelta
 
+from controlplane.commands.node.fencing import off_limit
 from controlplane.commands.node.power_trial import POWER_TEST, answered, left_off, proven
 from controlplane.commands.sagas import Effect, unchanged
 from controlplane.power.answers import names_of_off
@@ -24,7 +25,7 @@ from controlplane.sagas.context import (
 )
 from controlplane.sagas.fence_facts import machine_hold
 from shared.derived.problems import problem
-from shared.model import Node, NodeState
+from shared.model import Node, NodeState, StepState
 
 # Parameters.
 
@@ -136,15 +137,25 @@ def _node(context: StepContext) -> Node:
     return stored.record
 
 
+def _may_off_arrive(context: StepContext) -> bool:
+    """Return whether the devices may have got an "off" that they have not confirmed."""
+    begin, _, watch, _ = context.operation.steps
+    has_leader_changed = begin.at is not None and begin.at < context.parts.since
+    return watch.state is StepState.PENDING or has_leader_changed
+
+
 async def _switch_on(context: StepContext, effect: Effect) -> Outcome:
     """Switch the node on, and try again for a while if the devices fail."""
     stored = context.state.nodes.get(context.operation.target)
     if stored is None:
         return Done(unchanged)
+    delay = off_limit(stored.record) if _may_off_arrive(context) else timedelta()
+    if delay and not context.is_over_limit(delay):
+        return Waits("an unconfirmed power-off may still be in progress")
     try:
         await context.parts.fencing.power.on(stored.record)
     except PowerFailed as failed:
-        if context.is_over_limit(ON_LIMIT):
+        if context.is_over_limit(delay + ON_LIMIT):
             return Done(left_off(str(failed)))
         await asyncio.sleep(RETRY_S)
         return Waits(str(failed))

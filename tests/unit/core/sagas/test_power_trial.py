@@ -10,10 +10,12 @@ from msgspec.structs import replace
 
 from controlplane.commands.node.nodes import SetCordon
 from controlplane.commands.node.power_trial import RequestPowerTest
+from controlplane.power.device_groups import Action, Answer
 from controlplane.power.port import NoteSwitched, note_nothing
 from controlplane.sagas.power_trial import POWER_TESTING
-from shared.errors import StateConflict
+from shared.errors import LeadershipLost, StateConflict
 from shared.model import Node, Operation, OperationState
+from shared.parts.node_power import PowerDevice
 from tests.worlds.core.fence_world import POWER, Devices, FenceWorld
 from tests.worlds.core.world import USER
 
@@ -36,6 +38,24 @@ class Cables(Devices):
         for end in self.ends:
             loop.call_later(10, self.world.fall_silent, end)
         self.ends = []
+
+
+class SlowCables(Cables):
+    """Devices that carry out their first "off" after 100 s; its caller gives up, or dies."""
+
+    def __init__(self, world: World, *, leader_dies: bool) -> None:
+        super().__init__(world, [world.tested])
+        self.leader_dies = leader_dies
+
+    async def ask(self, node: Node, device: PowerDevice, action: Action) -> Answer:
+        if action is not Action.OFF or self.calls:
+            return await super().ask(node, device, action)
+        self.calls.append("off")
+        asyncio.get_running_loop().call_later(100, setattr, self, "is_on", False)
+        if self.leader_dies:
+            raise LeadershipLost("died during the call")
+        await asyncio.sleep(60)
+        return Answer(why="timed out")
 
 
 class World(FenceWorld):
@@ -99,6 +119,15 @@ async def test_devices_that_fail_leave_the_node_on() -> None:
     ended = await world.test()
     assert (ended.state, world.devices.calls) == (OperationState.FAILED, [])
     assert "wrong password" in reason(ended)
+
+
+@pytest.mark.parametrize("leader_dies", [False, True])
+async def test_node_is_switched_on_after_an_unconfirmed_off_has_arrived(leader_dies: bool) -> None:
+    world = World()
+    world.devices = SlowCables(world, leader_dies=leader_dies)
+    await world.test()
+    await asyncio.sleep(100)
+    assert (world.devices.is_on, world.is_proven()) == (True, leader_dies)
 
 
 async def test_a_node_that_cannot_be_switched_on_again_is_named() -> None:
