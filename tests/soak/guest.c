@@ -49,9 +49,10 @@ static void end(const char *word, int value) {
     exit(1);
 }
 
-/* A kernel that powers off stops its disks first. That is no failure. */
+/* A kernel that powers off stops its disks first. That is no failure, and on a busy machine it
+ * has taken over 10 s. */
 static void fail(int error) {
-    sleep(10);
+    sleep(40);
     end("failed", error);
 }
 
