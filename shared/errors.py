@@ -521,12 +521,6 @@ class PoolSilent(HypervisorUnavailable):
     code = "pool_silent"
 
 
-class DiskUntracked(HypervisorUnavailable):
-    """A guest writes to a file that libvirt knows nothing of; lasts until the guest stops."""
-
-    code = "disk_untracked"
-
-
 class DomainNotFound(HypervisorError):
     code = "domain_not_found"
 

@@ -23,7 +23,7 @@ from agent.hypervisor.disk_plan import (
 )
 from shared.derived.snapshot_memory import is_memory_file
 from shared.derived.vm_properties import all_files
-from shared.errors import HypervisorError
+from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.file_orders import FileCopy
 from shared.messages.protocol import Desired
 from shared.parts.attachments import PoolFile
@@ -49,6 +49,12 @@ _NO_SPACE = ("No space left on device", "Disk quota exceeded")
 
 def lacks_space(error: Exception) -> bool:
     return any(words in str(error) for words in _NO_SPACE)
+
+
+class DiskUntracked(HypervisorUnavailable):
+    """A guest writes to a file that libvirt knows nothing of; lasts until the guest stops."""
+
+    code = "disk_untracked"
 
 
 class CopyNeedsStop(HypervisorError):

@@ -24,7 +24,7 @@ import libvirt
 import libvirt_qemu
 from msgspec import Struct
 
-from agent.hypervisor.disks import MAY_BE_FULL, lacks_space
+from agent.hypervisor.disks import MAY_BE_FULL, DiskUntracked, lacks_space
 from agent.libvirt.call_spans import libvirt_span
 from agent.libvirt.connection_pool import (
     ConnectionPool,
@@ -35,7 +35,6 @@ from agent.libvirt.connection_pool import (
 )
 from shared.errors import (
     DiskLocked,
-    DiskUntracked,
     DomainNotFound,
     HypervisorError,
     HypervisorUnavailable,

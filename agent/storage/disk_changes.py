@@ -30,7 +30,7 @@ from agent.hypervisor.disk_plan import (
     wanted_disks,
     without_needed,
 )
-from agent.hypervisor.disks import GuestDisks, read_pools
+from agent.hypervisor.disks import DiskUntracked, GuestDisks, read_pools
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.hypervisor.unrecorded_files import used_volumes
 from agent.pools.markers import PoolMarkers
@@ -49,7 +49,6 @@ from shared.derived.snapshot_memory import is_memory_file, memory_to_write
 from shared.derived.vm_properties import all_files
 from shared.errors import (
     DiskElsewhere,
-    DiskUntracked,
     HypervisorError,
     HypervisorUnavailable,
     PoolAtWork,

@@ -16,6 +16,7 @@ from msgspec.structs import replace
 
 from agent.definition import orders_of_cds
 from agent.hypervisor.disk_plan import WantedDisk, wanted_disks
+from agent.hypervisor.disks import DiskUntracked
 from agent.hypervisor.image_pool import ImageDisk, ImagePool
 from agent.hypervisor.port import Caution, Hypervisor
 from agent.storage.disk_changes import DiskChanges
@@ -38,7 +39,6 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import (
     DiskMissing,
-    DiskUntracked,
     HypervisorError,
     ImageMissing,
     PoolAtWork,

@@ -26,6 +26,7 @@ from msgspec.structs import replace
 from agent.fence import Fence
 from agent.guest.tpm_states import TpmStates
 from agent.guest.uefi_variables import is_nvram_lost
+from agent.hypervisor.disks import DiskUntracked
 from agent.hypervisor.port import DomainInfo, Hypervisor
 from agent.inventory import NodeFacts
 from agent.migration.migrations import Migrations
@@ -58,7 +59,6 @@ from shared.derived.problems import problem_of
 from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import (
-    DiskUntracked,
     FieldError,
     HypervisorError,
     HypervisorUnavailable,

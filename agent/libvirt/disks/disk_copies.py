@@ -344,7 +344,7 @@ def redefine(domain: libvirt.virDomain, old: Collection[str], new: DiskSource) -
     root = parse_xml(domain.XMLDesc(flags)) if domain.isPersistent() else None
     for disk in () if root is None else root.findall("./devices/disk"):
         top = next((layer.path for layer in layers_of(disk)[-1:]), None)
-        if top in old:
+        if top in old or (top == new.path and new.chain and disk.find("backingStore") is None):
             new.apply(disk)
         if root is not None and top in (*old, new.path):
             domain.connect().defineXML(etree.tostring(root, encoding="unicode"))

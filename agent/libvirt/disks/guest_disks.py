@@ -52,7 +52,7 @@ from agent.libvirt.disks.live_disks import (
     live_disks,
     snapshot_element,
 )
-from agent.libvirt.disks.untracked import has_other_definition
+from agent.libvirt.disks.untracked import refuse_untracked
 from agent.libvirt.domains import lifecycle as libvirt_domains
 from agent.libvirt.storage import checkpoints, volumes
 from agent.libvirt.storage.ceph_guard import check_responding
@@ -114,8 +114,7 @@ class LibvirtDisks:
                 name, generation, lambda domain: attached_disks(domain, directories)
             )
         except PoolSilent:
-            if await self._unchecked(name, generation, has_other_definition):
-                raise  # libvirt's state may be outdated, and QEMU cannot be asked.
+            await self._unchecked(name, generation, refuse_untracked)
             disks = await self._unchecked(name, generation, live_disks)
             return tuple(described_disk(disk, directories) for disk in disks)
 

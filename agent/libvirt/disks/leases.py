@@ -24,6 +24,7 @@ import libvirt
 from lxml import etree
 
 from agent.libvirt.disks.disk_copies import ask_qemu
+from agent.libvirt.disks.untracked import refuse_untracked
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import (
     IO_ERROR_NOTE,
@@ -72,7 +73,10 @@ def past_own_leases(resume: DomainAct) -> DomainAct:
     """Return an action that resumes a guest also if it holds leases already."""
 
     def act(domain: libvirt.virDomain) -> None:
-        if not is_paused_by_io(domain, *domain.state()):
+        state, reason = domain.state()
+        if state == libvirt.VIR_DOMAIN_PAUSED:
+            refuse_untracked(domain)  # Its next start would not find what it writes from now on.
+        if not is_paused_by_io(domain, state, reason):
             release_and_resume(domain)
             return
         if _held_leases(domain):

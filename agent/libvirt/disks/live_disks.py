@@ -58,7 +58,6 @@ class DiskChain(Struct, frozen=True):
 
 
 def attached_disks(domain: libvirt.virDomain, directories: Directories) -> tuple[AttachedDisk, ...]:
-    check_tracked(domain)
     found = []
     for disk in live_disks(domain):
         job = domain.blockJobInfo(disk.target, 0)
@@ -71,6 +70,7 @@ def attached_disks(domain: libvirt.virDomain, directories: Directories) -> tuple
                 merging=disk_copies.merge_progress(job),
             )
         )
+    check_tracked(domain)  # last: a switch that libvirt takes for an abort may end meanwhile
     file_pins.remove_unneeded(domain)
     return tuple(found)
 

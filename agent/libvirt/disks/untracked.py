@@ -8,7 +8,7 @@ give the change up, and delete the file with the latest data.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from pathlib import PurePath
 from typing import Any
 
@@ -16,54 +16,65 @@ import libvirt
 from lxml import etree
 
 from agent.hypervisor.definitions import layers_of
+from agent.hypervisor.disks import DiskUntracked
 from agent.libvirt.disks.disk_copies import ask_qemu
 from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.storage.checkpoints import alias_of
 from agent.libvirt.storage.qcow2_header import name_in, path_in
 from agent.libvirt.xml.domain import parse_xml
-from shared.errors import DiskUntracked, HypervisorError
+from shared.errors import HypervisorError
 
 # The number is the ``index`` of a source in the live XML. Filters have other names.
 _NODE = re.compile(r"libvirt-(\d+)-(?:format|storage)")
 _DEFINED = libvirt.VIR_DOMAIN_XML_INACTIVE | libvirt.VIR_DOMAIN_XML_SECURE
-
-Device = Mapping[str, Any]
+_MESSAGE = (
+    "libvirtd died during a change of the guest's disks, and does not know their files: shut the "
+    "VM down, or stop it if it is paused, and start it"
+)
 
 
 def check_tracked(domain: libvirt.virDomain) -> None:
     """Raise DiskUntracked for such a file, once the persistent definition names the latest data."""
-    before = _parsed(domain)
-    if not (found := untracked(ask_qemu(domain, "query-block"), before)):
-        return
-    live = _parsed(domain)  # libvirt may have made that change just now
-    if not (found := untracked(found, live)):
+    if not (aliases := _untracked(domain)):
         return
     if domain.isPersistent():
-        defined = _parsed(domain, _DEFINED)
-        if sum(follow(device, live, defined) for device in found):
+        live, defined = _parsed(domain), _parsed(domain, _DEFINED)
+        found = (
+            device for device in ask_qemu(domain, "query-block") if alias_of(device) in aliases
+        )
+        if sum(_follow(device, live, defined) for device in found):
             domain.connect().defineXML(etree.tostring(defined, encoding="unicode"))
         flush_definitions()
-    raise DiskUntracked(
-        "libvirtd died during a change of the guest's disks, and does not know that it uses "
-        f"{name_in(found[0]['inserted']['file'])!r}: shut the VM down, or stop it if it is "
-        "paused, and start it"
-    )
+    raise DiskUntracked(_MESSAGE)
 
 
-def untracked(devices: Iterable[Device], live: etree._Element) -> list[Device]:
-    """Return the writable devices of ``query-block`` whose file is none of libvirt's top files."""
-    tops = set(live.xpath("./devices/disk/source/@index"))
-    return [
-        device
-        for device in devices
-        if alias_of(device)  # UEFI's flash has none.
-        if (node := _NODE.fullmatch(device.get("inserted", {}).get("node-name", "")))
-        if not device["inserted"]["ro"] and node[1] not in tops
-    ]
+def refuse_untracked(domain: libvirt.virDomain) -> None:
+    """Only raise DiskUntracked. For that, QEMU reads no disk, and so does not wait for Ceph."""
+    if _untracked(domain):
+        raise DiskUntracked(_MESSAGE)
 
 
-def follow(device: Device, live: etree._Element, defined: etree._Element) -> bool:
+def _untracked(domain: libvirt.virDomain) -> set[str]:
+    """Return the aliases of the writable disks whose file is none of libvirt's top files."""
+    before = _parsed(domain)
+    nodes = {
+        alias: node[1]
+        for device in ask_qemu(domain, "query-blockstats")
+        if (alias := alias_of(device))  # UEFI's flash has none.
+        if (node := _NODE.fullmatch(device.get("node-name", "")))
+    }
+
+    def unknown_to(live: etree._Element) -> set[str]:
+        tops = set(live.xpath("./devices/disk/source/@index"))
+        read_only = set(live.xpath("./devices/disk[readonly]/alias/@name"))
+        return {alias for alias, index in nodes.items() if index not in tops} - read_only
+
+    # libvirt may have made a change just now.
+    return (found := unknown_to(before)) and found & unknown_to(_parsed(domain))
+
+
+def _follow(device: Mapping[str, Any], live: etree._Element, defined: etree._Element) -> bool:
     """Put a device's file into a definition; return whether that has changed.
 
     Only after a snapshot or a commit: a guest is paused for a copy, so both files have all data.
@@ -91,17 +102,6 @@ def follow(device: Device, live: etree._Element, defined: etree._Element) -> boo
             disk.remove(chain)
         return True
     return False
-
-
-def has_other_definition(domain: libvirt.virDomain) -> bool:
-    """Return whether a disk's top file differs in the persistent definition, as ``follow`` leaves
-    it. Does not wait for QEMU.
-    """
-    live, defined = (
-        {disk.findtext("serial"): layers_of(disk)[-1:] for disk in root.iterfind("./devices/disk")}
-        for root in (_parsed(domain), _parsed(domain, _DEFINED))
-    )
-    return any(serial and defined.get(serial, top) != top for serial, top in live.items())
 
 
 def _parsed(domain: libvirt.virDomain, flags: int = 0) -> etree._Element:

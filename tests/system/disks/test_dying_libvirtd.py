@@ -79,7 +79,6 @@ def test_no_write_is_lost(cluster: CliCluster, death: str) -> None:
         return state in ("succeeded", "failed") and blocks.written() > wanted
 
     wait_for(lambda: is_held(cluster) or goes_on(), "the change to end, or to be held")
-    print(cluster.api.vm("db").status.fault)
 
     cluster.novacron("vm stop db")
     cluster.novacron("vm start db")

@@ -9,7 +9,8 @@ from unittest.mock import AsyncMock
 import pytest
 
 from agent.hypervisor.disk_plan import AttachedDisk
-from shared.errors import DiskUntracked, HypervisorError, HypervisorUnavailable
+from agent.hypervisor.disks import DiskUntracked
+from shared.errors import HypervisorError, HypervisorUnavailable
 from shared.messages.protocol import Intent
 from shared.model import DiskSpec, ObservedPower
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, VmSnapshot

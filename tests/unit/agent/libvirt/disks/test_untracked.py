@@ -7,8 +7,9 @@ import pytest
 from lxml import etree
 
 from agent.hypervisor.definitions import layers_of
+from agent.hypervisor.disks import DiskUntracked
 from agent.libvirt.disks import untracked
-from shared.errors import DiskUntracked
+from agent.libvirt.disks.leases import past_own_leases
 
 DOMAIN = """
 <domain><devices>
@@ -24,15 +25,16 @@ DOMAIN = """
     </source>
     <serial>data</serial><alias name="scsi0-0-0-0"/>
   </disk>
+  <disk type="file" device="cdrom"><source index="5"/><readonly/><alias name="sata0-0-0"/></disk>
 </devices></domain>
 """
 ROOT, DATA = "/machine/peripheral/virtio-disk0/virtio-backend", "scsi0-0-0-0"
 
 
-def device(qdev, node, file, below="", *, read_only=False):
+def device(qdev, node, file, below=""):
     image = {"backing-image": {"filename": below}} if below else {}
-    inserted = {"node-name": node, "drv": "qcow2", "file": file, "image": image, "ro": read_only}
-    return {"qdev": qdev, "inserted": inserted}
+    inserted = {"node-name": node, "drv": "qcow2", "file": file, "image": image}
+    return {"qdev": qdev, "node-name": node, "inserted": inserted}
 
 
 def rbd(image):
@@ -62,7 +64,7 @@ def guest(monkeypatch):
         {"qdev": "sata0-0-0"},
         device(ROOT, "libvirt-2-format", "/pool/top", "/pool/base"),
         device(ROOT, "#block123", "json:{}", "/pool/top"),
-        device("sata0-0-0", "libvirt-9-storage", "/images/cd", read_only=True),
+        device("sata0-0-0", "libvirt-9-storage", "/images/cd"),
         device("/machine/system.flash1", "libvirt-4-storage", "/nvram/vars"),
     ],
     ids=["empty-drive", "top", "backup-filter", "cd", "uefi"],
@@ -70,7 +72,7 @@ def guest(monkeypatch):
 def test_known_devices(guest, found):
     guest.devices = [found]
     untracked.check_tracked(guest)
-    assert not untracked.has_other_definition(guest)
+    assert guest.defined == DOMAIN
 
 
 def test_snapshot_that_ends_during_the_check(guest):
@@ -96,7 +98,10 @@ def test_definition_follows_a_guest_that_may_have_written(guest, found, tops):
     for _ in range(2):
         with pytest.raises(DiskUntracked):
             untracked.check_tracked(guest)
-        disks = etree.fromstring(guest.defined).iterfind("./devices/disk")
+        disks = etree.fromstring(guest.defined).iterfind("./devices/disk[serial]")
         assert [layers_of(disk)[-1].path.rpartition("/")[2] for disk in disks] == tops
     assert guest.flush.called
-    assert untracked.has_other_definition(guest) == (tops != ["top", "old"])
+    resume, guest.state.return_value = Mock(), (libvirt.VIR_DOMAIN_PAUSED, 0)
+    with pytest.raises(DiskUntracked):
+        past_own_leases(resume)(guest)
+    assert not resume.called
