@@ -161,8 +161,9 @@ def test_restore(story: Story, how: str) -> None:
     written = story.rest()
     backup = story.cluster.take_backup("db")
     story.rest()
-    story.run(f"backup restore {backup} {how}")
+    story.run("vm stop db", f"backup restore {backup} {how}")
     story.lose_power()
+    story.run("vm start db")
     assert story.last_block("copy" if "copy" in how else "db") == written
 
 
