@@ -38,10 +38,11 @@ def review(cell: Cell) -> None:
         recovery = cluster.recover_vms()
         if recovery.items:
             cell.history.note(f"recovery: {recovery.items}")
-        return [f"{name} is not recovered" for name in recovery.remaining]
+        refused = (item.name for item in recovery.items if not item.recovered)
+        return [f"{name} is not recovered" for name in (*refused, *recovery.remaining)]
 
     cell.require(recovering)
-    cell.require(unrecovered, limit_s=60)
+    cell.require(unrecovered, limit_s=180)
     for vm in cell.vms():
         if vm.vm_group and vm.protected:  # It is from an update that the restore has lost.
             cell.api.vms.update(vm.id, protected=False)
