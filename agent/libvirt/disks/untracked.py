@@ -66,8 +66,8 @@ def _untracked(domain: libvirt.virDomain) -> set[str]:
     }
 
     def unknown_to(live: etree._Element) -> set[str]:
-        tops = set(live.xpath("./devices/disk/source/@index"))
-        read_only = set(live.xpath("./devices/disk[readonly]/alias/@name"))
+        tops = {source.get("index") for source in live.iterfind("./devices/disk/source")}
+        read_only = {alias.get("name") for alias in live.iterfind("./devices/disk[readonly]/alias")}
         return {alias for alias, index in nodes.items() if index not in tops} - read_only
 
     # libvirt may have made a change just now.
