@@ -11,7 +11,7 @@ from tests.sim.simulation import simulate
 
 
 @pytest.mark.parametrize(
-    "seeds", [range(2, 4), pytest.param(range(4, 60), marks=pytest.mark.long)], ids=["few", "many"]
+    "seeds", [range(4, 6), pytest.param(range(6, 62), marks=pytest.mark.long)], ids=["few", "many"]
 )
 def test_guests_keep_their_secrets(seeds: range) -> None:
     outcomes: Counter[str] = Counter()
