@@ -163,7 +163,6 @@ def test_restore(story: Story, how: str) -> None:
     story.rest()
     story.run("vm stop db", f"backup restore {backup} {how}")
     story.lose_power()
-    story.run("vm start db")
     assert story.last_block("copy" if "copy" in how else "db") == written
 
 
