@@ -19,7 +19,7 @@ from pathlib import Path
 from agent.relay.files import ProcessKey, lives
 from agent.relay.process import CONNECTION_FD, READY
 from shared.errors import OutcomeUnknown, Unavailable
-from shared.runtime import journal
+from shared.runtime import journal, linux
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
 # A relay listens within a tenth of a second; a machine that swaps takes longer.
@@ -127,7 +127,7 @@ class RelaySpawner:
         """End a process that this agent started; do nothing if it has ended."""
         pidfd = self._children.get(pid)
         if pidfd is not None:
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            linux.pidfd_send_signal(pidfd, signal.SIGKILL)
 
     def forget(self) -> None:
         """Stop tracking the processes; they run on."""
@@ -138,7 +138,7 @@ class RelaySpawner:
 
     def _watch(self, pid: int, ended: Ended) -> None:
         # No other code waits for the process, so its pid cannot be reused before this does.
-        pidfd = self._children[pid] = os.pidfd_open(pid)
+        pidfd = self._children[pid] = linux.pidfd_open(pid)
         loop = asyncio.get_running_loop()
 
         def reap() -> None:
@@ -205,7 +205,7 @@ async def kill(key: ProcessKey) -> None:
     if not lives(key):
         return
     try:
-        pidfd = os.pidfd_open(key.pid)
+        pidfd = linux.pidfd_open(key.pid)
     except ProcessLookupError:
         return
     try:
@@ -213,7 +213,7 @@ async def kill(key: ProcessKey) -> None:
         if not lives(key):
             return
         with contextlib.suppress(ProcessLookupError):
-            signal.pidfd_send_signal(pidfd, signal.SIGKILL)
+            linux.pidfd_send_signal(pidfd, signal.SIGKILL)
         await _until_readable(pidfd)
     except TimeoutError:
         raise OutcomeUnknown(f"relay process {key.pid} did not exit after SIGKILL") from None
@@ -261,7 +261,7 @@ async def _until_readable(descriptor: int) -> None:
 @contextlib.contextmanager
 def _order_file(order: bytes) -> Iterator[int]:
     """Open a file in memory with the order: unlike a pipe, it never breaks or fills up."""
-    descriptor = os.memfd_create("relay-order")
+    descriptor = linux.memfd_create("relay-order")
     try:
         os.write(descriptor, order)
         os.lseek(descriptor, 0, os.SEEK_SET)

@@ -35,6 +35,7 @@ from controlplane.power.passwords import password_of
 from shared.errors import NovacronError
 from shared.model import Node
 from shared.parts.node_power import PowerDevice
+from shared.runtime import linux
 
 # A killed process ends at once, unless it waits for a disk.
 KILLED_WITHIN_S = 5.0
@@ -233,7 +234,7 @@ def _ca_file(device: PowerDevice) -> Iterator[tuple[dict[str, str], tuple[int, .
     if certificate is None:
         yield {}, ()
         return
-    descriptor = os.memfd_create("ca")
+    descriptor = linux.memfd_create("ca")
     try:
         os.write(descriptor, certificate.encode())
         yield {"REQUESTS_CA_BUNDLE": f"/dev/fd/{descriptor}"}, (descriptor,)

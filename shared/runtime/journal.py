@@ -14,12 +14,16 @@ import socket
 import sys
 from collections.abc import Mapping
 
+from shared.runtime import linux
+
 SOCKET = "/run/systemd/journal/socket"
 
 STDERR_FD = 2
 
 _TOO_LONG = (errno.EMSGSIZE, errno.ENOBUFS)
-_READ_ONLY = fcntl.F_SEAL_SHRINK | fcntl.F_SEAL_GROW | fcntl.F_SEAL_WRITE | fcntl.F_SEAL_SEAL
+# F_ADD_SEALS, and the seals against writing, resizing and further seals.
+# Some builds of Python lack their names.
+_ADD_SEALS, _READ_ONLY = 1033, 0b1111
 
 
 def is_stderr(environ: Mapping[str, str]) -> bool:
@@ -66,11 +70,11 @@ def send(
 
 
 def _send_as_file(sender: socket.socket, entry: bytes, address: str) -> None:
-    descriptor = os.memfd_create("journal-entry", os.MFD_CLOEXEC | os.MFD_ALLOW_SEALING)
+    descriptor = linux.memfd_create("journal-entry")
     with os.fdopen(descriptor, "wb") as file:
         file.write(entry)
         file.flush()
-        fcntl.fcntl(file, fcntl.F_ADD_SEALS, _READ_ONLY)
+        fcntl.fcntl(file, _ADD_SEALS, _READ_ONLY)
         # In Python 3.11 socket.send_fds ignores the address.
         rights = (socket.SOL_SOCKET, socket.SCM_RIGHTS, descriptor.to_bytes(4, sys.byteorder))
         sender.sendmsg([], [rights], 0, address)

@@ -92,7 +92,8 @@ def environment(home: Path, release: Release = Release.PRESENT) -> dict[str, str
         "MALLOC_ARENA_MAX": "1",
         "PYTHONNODEBUGRANGES": "1",
     }
-    if not _is_system_python():
+    # Other programs inherit this, so it is only for an interpreter that has to find its libpython.
+    if not _is_system_python() and sysconfig.get_config_var("Py_ENABLE_SHARED"):
         chosen["LD_LIBRARY_PATH"] = str(PYTHON_DIR / "lib")
     return chosen
 

@@ -15,7 +15,7 @@ _OVERFLOW = "its journals need more memory than the helper has: restore the disk
 
 def run(*command: str) -> tuple[int, str]:
     """Return a program's exit status and output, as Latin-1. A daemon may keep that file open."""
-    with os.fdopen(os.memfd_create("output"), "rb") as output:
+    with os.fdopen(os.open("/run", os.O_TMPFILE | os.O_RDWR), "rb") as output:
         to_file = [(os.POSIX_SPAWN_DUP2, output.fileno(), number) for number in (1, 2)]
         process = os.posix_spawn(f"/bin/{command[0]}", command, os.environ, file_actions=to_file)
         status = os.waitpid(process, 0)[1]

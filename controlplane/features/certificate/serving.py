@@ -18,6 +18,7 @@ from shared.records.public_certificate import (
     IssuedCertificate,
     PublicCertificate,
 )
+from shared.runtime import linux
 
 log = logging.getLogger(__name__)
 
@@ -50,7 +51,7 @@ def server_context(chain: bytes, key: bytes) -> ssl.SSLContext:
     """Return a context like the API's own; the key touches no disk. Raises OSError."""
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.set_alpn_protocols(["http/1.1"])
-    with os.fdopen(os.memfd_create("certificate"), "wb", buffering=0) as file:
+    with os.fdopen(linux.memfd_create("certificate"), "wb", buffering=0) as file:
         file.write(chain + key)
         context.load_cert_chain(f"/proc/self/fd/{file.fileno()}")
     return context

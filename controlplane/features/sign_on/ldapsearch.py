@@ -21,6 +21,7 @@ from controlplane.features.sign_on.id_tokens import printable
 from controlplane.features.sign_on.port import AccountUnusable, FailedAfterBind, RefusedAfterBind
 from shared.errors import ProviderFailed, SignOnRefused, WrongPassword
 from shared.records.sign_on import Directory, Person
+from shared.runtime import linux
 
 PROGRAM = "/usr/bin/ldapsearch"
 SYSTEM_CAS = "/etc/ssl/certs/ca-certificates.crt"
@@ -317,7 +318,7 @@ async def _start(server: _Server, words: list[str]) -> asyncio.subprocess.Proces
 @contextmanager
 def _in_memory(text: str) -> Iterator[int]:
     """Yield the descriptor of a file that is on no disk."""
-    descriptor = os.memfd_create("ldapsearch")
+    descriptor = linux.memfd_create("ldapsearch")
     try:
         os.fchmod(descriptor, 0o600)
         os.write(descriptor, text.encode())

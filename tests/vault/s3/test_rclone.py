@@ -12,6 +12,7 @@ from pathlib import Path
 
 import pytest
 
+from shared.runtime import linux
 from tests.lab.commands import run
 from tests.lab.radosgw import ENDPOINT, VAULT_KEY, Gateway
 from vault.bucket.manifest import sha256_of
@@ -72,7 +73,7 @@ def test_a_limited_upload_ends_with_its_engine(gateway: Gateway, tmp_path: Path,
         assert int(engine.stdout.readline()) < 20 << 20
         pid = int(Path(f"/proc/{engine.pid}/task/{engine.pid}/children").read_text())
         assert b"KEY" not in Path(f"/proc/{pid}/cmdline").read_bytes()
-        rclone = os.pidfd_open(pid)
+        rclone = linux.pidfd_open(pid)
         # Stopped, so that it cannot end by writing to the closed pipe.
         run("kill", "-STOP", pid)
         (engine.kill if end == "kill" else engine.stdin.close)()
