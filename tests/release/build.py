@@ -8,12 +8,13 @@ with everything, which `novacron up` is installed from.
         systemd/                its units, users and directories
         watchdog/               the watchdog daemon and its unit; only the control plane has them
 
-The wheels fit the Python and the machine that they are built with: build on the release of Debian
+The wheels fit the machine that builds them, and its Debian's Python: build on the release of Debian
 that the nodes run.
 """
 
 from __future__ import annotations
 
+import functools
 import hashlib
 import os
 import platform
@@ -25,6 +26,7 @@ import tempfile
 import tomllib
 from collections.abc import Callable
 from pathlib import Path
+from typing import NamedTuple
 
 from shared.version import VERSION
 from tests.release.parts import (
@@ -56,9 +58,23 @@ HELPER_UNITS = {
 }
 
 
+class Python(NamedTuple):
+    path: str
+    version: str
+
+
+@functools.cache
+def node_python() -> Python:
+    """Return Debian's Python, which nodes run; on another system, the one that runs this."""
+    is_debian = platform.freedesktop_os_release()["ID"] == "debian"
+    path = "/usr/bin/python3" if is_debian else sys.executable
+    program = "import sysconfig; print(sysconfig.get_python_version())"
+    return Python(path, subprocess.check_output((path, "-c", program), text=True).strip())
+
+
 def archive_name(part: Part, version: str = VERSION) -> str:
     """Return the name of a part's archive, which says what it can be installed on."""
-    python = f"py{sys.version_info.major}{sys.version_info.minor}"
+    python = "py" + node_python().version.replace(".", "")
     return f"{part.distribution}-{version}-{python}-{platform.machine()}.tar"
 
 
@@ -101,7 +117,7 @@ def build_whole(dist: Path, source: Path = REPOSITORY) -> Path:
             shutil.copytree(
                 package, tree / package.name, ignore=shutil.ignore_patterns("__pycache__")
             )
-        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
+        node_pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
     return dist / f"novacron-{version_of(source)}-py3-none-any.whl"
 
 
@@ -109,7 +125,7 @@ def build_client(dist: Path, source: Path = REPOSITORY) -> Path:
     """Build the wheel of the Python SDK in ``dist`` and return it."""
     with tempfile.TemporaryDirectory() as scratch:
         project = write_client_project(Path(scratch), source)
-        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
+        node_pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
     return dist / f"{CLIENT_PACKAGE}-{version_of(source)}-py3-none-any.whl"
 
 
@@ -117,23 +133,23 @@ def build_kubernetes(dist: Path, source: Path = REPOSITORY) -> Path:
     """Build the wheel of the controller for Kubernetes in ``dist`` and return it."""
     with tempfile.TemporaryDirectory() as scratch:
         project = write_kubernetes_project(Path(scratch), source)
-        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
+        node_pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
     return dist / f"{KUBERNETES_PACKAGE}-{version_of(source)}-py3-none-any.whl"
 
 
 def _build_wheels(projects: tuple[Path, ...], own: Path, tools: Path) -> None:
     """Build the wheel of each project; all have the same build system, installed here once."""
     needed = tomllib.loads((projects[0] / "pyproject.toml").read_text())["build-system"]["requires"]
-    pip("install", "--target", str(tools), *needed)
+    node_pip("install", "--target", str(tools), *needed)
     words = ("wheel", "--no-build-isolation", "--no-deps", "--wheel-dir", str(own))
-    pip(*words, *map(str, projects), PYTHONPATH=str(tools))
+    node_pip(*words, *map(str, projects), PYTHONPATH=str(tools))
 
 
 def _gather(part: Part, version: str, own: Path, root: Path, unit_dir: Path) -> None:
     """Put everything that a part is installed from under ``root``."""
     wheels = root / "wheels"
     requirement = f"{part.distribution}=={version}"
-    pip("wheel", "--find-links", str(own), "--wheel-dir", str(wheels), requirement)
+    node_pip("wheel", "--find-links", str(own), "--wheel-dir", str(wheels), requirement)
     (root / "requirements.txt").write_text("".join(map(pinned, sorted(wheels.iterdir()))))
     units = root / "systemd"
     units.mkdir()
@@ -155,7 +171,7 @@ def _gather_optional(part: Part, root: Path, source: Path) -> None:
     for name, needs in project["optional-dependencies"].items():
         if name in part.optional:
             wheels = root / "extras" / name / "wheels"
-            pip("wheel", "--wheel-dir", str(wheels), *needs)
+            node_pip("wheel", "--wheel-dir", str(wheels), *needs)
             requirements = "".join(map(pinned, sorted(wheels.iterdir())))
             wheels.with_name("requirements.txt").write_text(requirements)
 
@@ -181,6 +197,10 @@ def _nobodys(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     entry.mode = 0o755 if entry.isdir() else 0o644
     entry.mtime = int(SOURCE_DATE_EPOCH)
     return entry
+
+
+def node_pip(*words: str, **environment: str) -> None:
+    pip("--python", node_python().path, *words, **environment)
 
 
 def pip(*words: str, **environment: str) -> None:

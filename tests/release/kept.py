@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shutil
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -39,7 +38,8 @@ def _ignore(line: str) -> None:
 
 def _recipe(source: Path) -> Iterator[str | Path]:
     """Yield all that decides how the archives of a tree turn out."""
-    yield from (sys.version, Path(build.__file__), Path(parts.__file__), source / "pyproject.toml")
+    yield from (*build.node_python(), Path(build.__file__), Path(parts.__file__))
+    yield source / "pyproject.toml"
     packages = [part.name for part in parts.parts_of(source)]
     yield from _files(source, (*packages, "novacron_watchdog", "sdk", "shared", "systemd"))
 

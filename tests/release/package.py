@@ -16,12 +16,11 @@ import platform
 import re
 import shutil
 import subprocess
-import sysconfig
 import tempfile
 from datetime import UTC, datetime
 from pathlib import Path
 
-from tests.release.build import archive_name, build_whole, pinned, pip
+from tests.release.build import archive_name, build_whole, node_pip, node_python, pinned
 from tests.release.parts import REPOSITORY, parts_of, version_of
 from tests.release.wheel_licences import bundled_wheels
 
@@ -65,7 +64,7 @@ def debian_release() -> str:
     system = platform.freedesktop_os_release()
     release = system.get("VERSION_ID", "")
     is_supported = (system["ID"], platform.machine()) == ("debian", "x86_64")
-    return release if is_supported and PYTHON.get(release) == sysconfig.get_python_version() else ""
+    return release if is_supported and PYTHON.get(release) == node_python().version else ""
 
 
 def build_package(dist: Path, source: Path = REPOSITORY) -> Path:
@@ -79,7 +78,7 @@ def build_package(dist: Path, source: Path = REPOSITORY) -> Path:
             archive = shutil.copy(dist / archive_name(part, version), data / "archives")
             _run("tar", "--extract", "--file", str(archive), "--directory", scratch, "wheels")
         whole = f"{build_whole(dist, source)}[node,vault]"
-        pip("wheel", "--find-links", str(archived), "--wheel-dir", str(needed), whole)
+        node_pip("wheel", "--find-links", str(archived), "--wheel-dir", str(needed), whole)
         requirements = []
         for wheel in sorted(needed.iterdir()):
             if (archived / wheel.name).exists():

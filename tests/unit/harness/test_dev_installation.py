@@ -28,7 +28,7 @@ for number in {1..300}; do echo "line $number of $command"; done
 [[ -z $FAILS || $command != *"$FAILS"* ]] || exit 7
 """
 TOOLS = (
-    *("chmod", "cp", "cut", "dirname", "echo", "grep", "mkdir"),
+    *("cat", "chmod", "cp", "cut", "dirname", "echo", "grep", "mkdir"),
     *("readlink", "rm", "sha256sum", "sort", "tail", "xargs"),
 )
 
@@ -40,6 +40,7 @@ def checkout(tmp_path: Path) -> Path:
     assert "/usr/" not in script
     (tmp_path / "dev").write_text(script)
     (tmp_path / "pyproject.toml").touch()
+    (tmp_path / ".python-version").write_text("3.14\n")
     programs = tmp_path / "programs"
     programs.mkdir()
     for name in ("apt-get", "dpkg-query", "systemctl", "python3"):
