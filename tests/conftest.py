@@ -34,6 +34,7 @@ from typing import Any
 import pytest
 from hypothesis import HealthCheck, settings
 from hypothesis.internal.conjecture import providers
+from hypothesis.internal.entropy import deterministic_PRNG
 
 from tests.sim.virtual_loop import COLLECT_AFTER, run_virtual
 
@@ -146,6 +147,10 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
 
 def pytest_collection_finish() -> None:
     """Spare every later garbage collection the modules and tests, which live until the end."""
+    # At its first use, Hypothesis asks the collector who holds its generator. That does not see
+    # frozen objects, and Hypothesis would warn.
+    with deterministic_PRNG():
+        pass
     gc.freeze()
 
 

@@ -17,16 +17,24 @@ SCHEMA_LEVEL = 6
 ARCHIVE = Path(__file__).parent / "data" / "previous_release" / f"novacron-{VERSION}.zip"
 # What builds its Debian package. Apart, because its package `tests` would hide the present one.
 PACKAGING = ARCHIVE.with_stem(f"{ARCHIVE.stem}-packaging")
+_MISSING_CALLS = Path(__file__).parent / "worlds" / "missing_calls.py"
 
 
 def unpack_with_packaging(directory: Path) -> Path:
     """Return the root of a tree that builds the release's Debian package with its own code."""
-    unpack(directory, PACKAGING)
-    return unpack(directory)
+    unpack_unchanged(directory, PACKAGING)
+    return unpack_unchanged(directory)
 
 
-def unpack(directory: Path, file: Path = ARCHIVE) -> Path:
-    """Unpack the release's source below ``directory`` and return its root."""
+def unpack(directory: Path) -> Path:
+    """Unpack the release's source below ``directory``, to run with this Python; return its root."""
+    root = unpack_unchanged(directory)
+    with (root / "shared" / "__init__.py").open("a") as package:
+        package.write(_MISSING_CALLS.read_text())
+    return root
+
+
+def unpack_unchanged(directory: Path, file: Path = ARCHIVE) -> Path:
     with zipfile.ZipFile(file) as archive:
         archive.extractall(directory)
         # Python writes links as files that have their targets as text.

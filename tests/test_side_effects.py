@@ -17,7 +17,7 @@ CODE = files(*PACKAGES)
 # Where processes are started; they are to outlive the one that does, or to replace it. The last
 # runs in a helper guest, which would take long to import ``subprocess``.
 SPAWNS = {
-    "agent/relay/spawn.py",
+    "shared/runtime/linux.py",
     "controlplane/cli/core/plugins.py",
     "agent/browse/guest/system.py",
 }

@@ -92,14 +92,7 @@ class RelaySpawner:
             actions.append((os.POSIX_SPAWN_DUP2, null.fileno() if stdout is None else stdout, 1))
             if connection is not None:
                 actions.append((os.POSIX_SPAWN_DUP2, connection, CONNECTION_FD))
-            pid = os.posix_spawn(
-                sys.executable,
-                (*program, str(_ROOT), name),
-                self._environment,
-                file_actions=actions,
-                setsid=True,  # the process ignores signals to the agent's group
-                setsigmask=(),
-            )
+            pid = linux.spawn_apart((*program, str(_ROOT), name), self._environment, actions)
         self._watch(pid, ended)
         return pid
 

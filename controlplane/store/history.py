@@ -12,6 +12,7 @@ defines the table, and ``history_search.py`` runs the filtered queries.
 from __future__ import annotations
 
 import sqlite3
+import weakref
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, contextmanager
 from datetime import datetime
@@ -103,6 +104,7 @@ class History:
             )
         except sqlite3.Error as error:
             raise self._unavailable(error) from error
+        weakref.finalize(self, self._database.close)  # A simulated replica may die unclosed.
         try:
             self._prepare()
         except sqlite3.Error as error:

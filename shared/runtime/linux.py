@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import signal
+from collections.abc import Mapping, Sequence
 
 _MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
 # These numbers are the same on all architectures that Debian supports for KVM.
@@ -33,6 +34,17 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
         signal.pidfd_send_signal(pidfd, number)
     else:
         _call("syscall", _PIDFD_SEND_SIGNAL, pidfd, int(number), None, 0)
+
+
+def spawn_apart(
+    words: Sequence[str], environment: Mapping[str, str], actions: Sequence[tuple[int, ...]]
+) -> int:
+    """Start a program that gets no signal to this process's group, and return its pid."""
+    given = (words[0], list(words), environment)
+    try:
+        return os.posix_spawn(*given, file_actions=actions, setsigmask=(), setsid=True)
+    except NotImplementedError:
+        return os.posix_spawn(*given, file_actions=actions, setsigmask=(), setpgroup=0)
 
 
 def _call(function: str, *arguments: int | bytes | None) -> int:

@@ -47,6 +47,7 @@ _CLASSES_TODAY = {previous: today for today, previous in CLASSES.items()}
 def load(name: str) -> ModuleType:
     """Return a module of the previous release, by the name that it has there."""
     _install()
+    importlib.import_module("tests.worlds.missing_calls")
     return importlib.import_module(_its_name(name))
 
 

@@ -306,7 +306,7 @@ def start_old_guest(node: FullNode) -> None:
 def build_both(directories: pytest.TempPathFactory) -> Path:
     """Return the directory of what the previous release and the present one are installed from."""
     dist, unpacked = directories.mktemp("dist"), directories.mktemp("previous")
-    for source in (previous_release.unpack(unpacked), REPOSITORY):
+    for source in (previous_release.unpack_unchanged(unpacked), REPOSITORY):
         put_archives(dist, source)
     return dist
 

@@ -68,7 +68,7 @@ export class ConsoleSession {
   async #hold(stopping) {
     this.#tell("connecting", "");
     try {
-      for (let tries = 0; ; ) {
+      for (let tries = 0; ;) {
         const began = performance.now();
         const { next, note } = await this.#connect(stopping);
         tries = performance.now() - began > STEADY_MS ? 1 : tries + 1;

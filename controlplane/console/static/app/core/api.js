@@ -308,7 +308,7 @@ export function answered(url, init, onWait) {
  * @param {() => void} [onWait]
  */
 async function withinLimit(ask, signal, onWait) {
-  for (const end = performance.now() + OVER_LIMIT_MS; ; ) {
+  for (const end = performance.now() + OVER_LIMIT_MS; ;) {
     try {
       return await ask();
     } catch (error) {

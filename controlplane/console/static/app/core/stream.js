@@ -162,7 +162,7 @@ function whenLongHidden(call) {
  * @param {(frames: Frame[]) => void} handle
  */
 async function holdStream(signal, tell, handle) {
-  for (let failures = 0; !signal.aborted; ) {
+  for (let failures = 0; !signal.aborted;) {
     try {
       await readStream(signal, handle, () => {
         failures = 0;
