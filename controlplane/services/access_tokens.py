@@ -45,7 +45,7 @@ def sign(key_id: str, private: bytes, cell: str, claims: Claims, now: datetime) 
         "exp": int(claims.expires_at.timestamp()),
     }
     key = Ed25519PrivateKey.from_private_bytes(private)
-    return jwt.encode(content, key, algorithm=ALGORITHM, headers={"kid": key_id})
+    return jwt.encode(content, jwt.Key.load(key, ALGORITHM), headers={"kid": key_id})
 
 
 def verify(token: str, cell: str, key_of: Callable[[str], SigningKey | None]) -> Claims:
@@ -59,7 +59,7 @@ def verify(token: str, cell: str, key_of: Callable[[str], SigningKey | None]) ->
             raise Unauthenticated(_NOT_VALID)
         stated = jwt.decode(
             token,
-            Ed25519PublicKey.from_public_bytes(key.public),
+            jwt.Key.load(Ed25519PublicKey.from_public_bytes(key.public), ALGORITHM),
             algorithms=[ALGORITHM],
             issuer=issuer_of(cell),
             # The time is that of the replica's own clock, which the caller has.

@@ -62,7 +62,7 @@ def sign(
         "address": address,
     }
     key = Ed25519PrivateKey.from_private_bytes(private)
-    return TOKEN_PREFIX + jwt.encode(content, key, algorithm=ALGORITHM)
+    return TOKEN_PREFIX + jwt.encode(content, jwt.Key.load(key, ALGORITHM))
 
 
 def verify(state: ClusterState, token: str, now: datetime) -> Verified:
@@ -72,7 +72,7 @@ def verify(state: ClusterState, token: str, now: datetime) -> Verified:
     try:
         stated = jwt.decode(
             token.removeprefix(TOKEN_PREFIX),
-            Ed25519PublicKey.from_public_bytes(membership.public),
+            jwt.Key.load(Ed25519PublicKey.from_public_bytes(membership.public), ALGORITHM),
             algorithms=[ALGORITHM],
             issuer=issuer_of(membership.hub_cell_id),
             audience=cluster.cell,

@@ -13,6 +13,7 @@ from collections.abc import Mapping, Sequence
 _MFD_CLOEXEC, _MFD_ALLOW_SEALING = 1, 2
 # These numbers are the same on all architectures that Debian supports for KVM.
 _PIDFD_SEND_SIGNAL, _PIDFD_OPEN = 424, 434
+_SETSID = "/usr/bin/setsid"
 
 
 def memfd_create(name: str) -> int:
@@ -39,12 +40,18 @@ def pidfd_send_signal(pidfd: int, number: int) -> None:
 def spawn_apart(
     words: Sequence[str], environment: Mapping[str, str], actions: Sequence[tuple[int, ...]]
 ) -> int:
-    """Start a program that gets no signal to this process's group, and return its pid."""
-    given = (words[0], list(words), environment)
+    """Start a program in a session of its own, which no signal to this group reaches.
+
+    Returns its pid.
+    """
     try:
-        return os.posix_spawn(*given, file_actions=actions, setsigmask=(), setsid=True)
+        return os.posix_spawn(
+            words[0], list(words), environment, file_actions=actions, setsigmask=(), setsid=True
+        )
     except NotImplementedError:
-        return os.posix_spawn(*given, file_actions=actions, setsigmask=(), setpgroup=0)
+        # It replaces itself with the program, since a new process leads no group.
+        words = [_SETSID, *words]
+        return os.posix_spawn(_SETSID, words, environment, file_actions=actions, setsigmask=())
 
 
 def _call(function: str, *arguments: int | bytes | None) -> int:

@@ -115,7 +115,8 @@ class LocalProgram:
             ) as answer:
                 return json.load(answer)
         except urllib.error.HTTPError as error:
-            return json.load(error)
+            with error:
+                return json.load(error)
 
     def _wait_ready(self) -> None:
         deadline = time.monotonic() + START_LIMIT_S

@@ -89,7 +89,7 @@ class OwnProvider:
         now = int(self.clock.now().timestamp())
         whole = {"iss": self.issuer, "aud": CLIENT_ID, "iat": now, "exp": now + 300, **claims}
         stated = {name: value for name, value in whole.items() if value is not None}
-        return jwt.encode(stated, self._key, "EdDSA", headers={"kid": self._key_id})
+        return jwt.encode(stated, jwt.Key.load(self._key, "EdDSA"), headers={"kid": self._key_id})
 
     def log_out_token(self, **claims):
         """Return the token of a back-channel log-out, for a ``sub`` or a ``sid``."""

@@ -168,7 +168,8 @@ class Api:
             with _open(request, self._ca) as answer:
                 text = answer.read()
         except HTTPError as error:
-            raise _refusal(error) from error
+            with error:
+                raise _refusal(error) from error
         except (URLError, OSError, HTTPException) as error:
             raise ApiError(f"{endpoint} does not respond: {error}") from error
         if self._cell:

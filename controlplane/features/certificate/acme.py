@@ -12,7 +12,7 @@ import msgspec
 from cryptography import x509
 from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import ec
-from jwt import PyJWS
+from jwt import Key, PyJWS
 from jwt.algorithms import ECAlgorithm
 from jwt.utils import base64url_encode
 from msgspec import Struct
@@ -173,7 +173,7 @@ class AcmeClient:
             if not self._nonce:
                 self._nonce = _header(await self._get(self._directory.new_nonce), "replay-nonce")
             header = {"typ": None, "nonce": self._nonce, "url": url, **self._identity}
-            parts = PyJWS().encode(content, self._key, "ES256", header).split(".")
+            parts = PyJWS().encode(content, Key.load(self._key, "ES256"), headers=header).split(".")
             signed = dict(zip(("protected", "payload", "signature"), parts, strict=True))
             response = await self._transport.send(self._acme, url, msgspec.json.encode(signed))
             self._nonce = response.headers.get("replay-nonce", "")

@@ -186,7 +186,7 @@ def _signed(token: str, keys: Sequence[jwt.PyJWK]) -> Claims:
     named = [key for key in keys if key_id is None or key.key_id in (key_id, None)]
     for key in named:
         try:
-            content = jwt.api_jws.decode(token, key.key, algorithms=[algorithm])
+            content = jwt.api_jws.decode(token, jwt.Key.load(key.key, algorithm))
             return msgspec.json.decode(content, type=dict[str, Any])
         except (jwt.PyJWTError, ValueError, TypeError, RecursionError, msgspec.DecodeError):
             continue

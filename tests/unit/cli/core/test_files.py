@@ -41,7 +41,7 @@ def test_a_vm_is_made_of_a_file_however_it_was_saved(
     [
         ("vm.toml", SPEC.encode("latin-1"), "byte 0xF6 at line 1, character 4 is not UTF-8"),
         ("vm.yaml", b"name: web-1\n", "YAML is not supported: write TOML or JSON"),
-        ("vm.JSON", b'{"name": "a",}', "line 1 column 14"),
+        ("vm.JSON", b'{"name": "a" "b"}', "line 1 column 14"),
     ],
 )
 def test_a_file_that_is_no_vm_is_told_why(
