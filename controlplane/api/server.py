@@ -127,7 +127,7 @@ class _Protocol(HttpToolsProtocol):
         else:
             super().shutdown()
 
-    def data_received(self, data: bytes) -> None:
+    def data_received(self, data: bytes | memoryview) -> None:
         began_in_head = self._in_head
         super().data_received(data)
         if not self._in_head:

@@ -306,7 +306,7 @@ def _features(head: bytes, cluster_bytes: int) -> int:
         raise _damaged("its clusters are too small for extended entries")
     if refcount_order > 6 or not _HEADER.size + _HEADER_3.size <= length <= cluster_bytes:
         raise _damaged("its header is invalid")
-    return features
+    return int(features)
 
 
 def _damaged(how: str) -> ImageUnfit:

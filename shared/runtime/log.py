@@ -116,7 +116,7 @@ def _is_wanted_from_asyncio(record: logging.LogRecord) -> bool:
 
     It comes from a private future of the child's input, whenever the garbage collector frees that.
     """
-    is_broken_pipe = record.exc_info is not None and record.exc_info[0] is BrokenPipeError
+    is_broken_pipe = record.exc_info and record.exc_info[0] is BrokenPipeError
     return not (is_broken_pipe and str(record.msg).startswith("Future exception was never"))
 
 

@@ -117,7 +117,7 @@ def build_whole(dist: Path, source: Path = REPOSITORY) -> Path:
             shutil.copytree(
                 package, tree / package.name, ignore=shutil.ignore_patterns("__pycache__")
             )
-        node_pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
+        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(tree))
     return dist / f"novacron-{version_of(source)}-py3-none-any.whl"
 
 
@@ -125,7 +125,7 @@ def build_client(dist: Path, source: Path = REPOSITORY) -> Path:
     """Build the wheel of the Python SDK in ``dist`` and return it."""
     with tempfile.TemporaryDirectory() as scratch:
         project = write_client_project(Path(scratch), source)
-        node_pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
+        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
     return dist / f"{CLIENT_PACKAGE}-{version_of(source)}-py3-none-any.whl"
 
 
@@ -133,16 +133,16 @@ def build_kubernetes(dist: Path, source: Path = REPOSITORY) -> Path:
     """Build the wheel of the controller for Kubernetes in ``dist`` and return it."""
     with tempfile.TemporaryDirectory() as scratch:
         project = write_kubernetes_project(Path(scratch), source)
-        node_pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
+        pip("wheel", "--no-deps", "--wheel-dir", str(dist), str(project))
     return dist / f"{KUBERNETES_PACKAGE}-{version_of(source)}-py3-none-any.whl"
 
 
 def _build_wheels(projects: tuple[Path, ...], own: Path, tools: Path) -> None:
     """Build the wheel of each project; all have the same build system, installed here once."""
     needed = tomllib.loads((projects[0] / "pyproject.toml").read_text())["build-system"]["requires"]
-    node_pip("install", "--target", str(tools), *needed)
+    pip("install", "--target", str(tools), *needed)
     words = ("wheel", "--no-build-isolation", "--no-deps", "--wheel-dir", str(own))
-    node_pip(*words, *map(str, projects), PYTHONPATH=str(tools))
+    pip(*words, *map(str, projects), PYTHONPATH=str(tools))
 
 
 def _gather(part: Part, version: str, own: Path, root: Path, unit_dir: Path) -> None:
@@ -199,8 +199,9 @@ def _nobodys(entry: tarfile.TarInfo) -> tarfile.TarInfo:
     return entry
 
 
-def node_pip(*words: str, **environment: str) -> None:
-    pip("--python", node_python().path, *words, **environment)
+def node_pip(*words: str) -> None:
+    """Run pip for the wheels of other projects, which depend on the Python."""
+    pip("--python", node_python().path, *words)
 
 
 def pip(*words: str, **environment: str) -> None:

@@ -9,7 +9,7 @@ import shutil
 import tempfile
 from collections.abc import Iterator
 from pathlib import Path
-from typing import IO
+from typing import IO, cast
 
 from shared.providers.openstack import OpenStack
 from shared.providers.openstack_calls import Json, parsed
@@ -35,7 +35,7 @@ class _Checksums:
         self._algorithm = algorithm
         self._hashes = {"checksum": hashlib.md5(usedforsecurity=False)}
         if algorithm in _HASHES:
-            self._hashes["os_hash_value"] = hashlib.new(algorithm)
+            self._hashes["os_hash_value"] = cast("hashlib._Hash", hashlib.new(algorithm))
         self.length = 0
 
     def update(self, data: bytes) -> None:

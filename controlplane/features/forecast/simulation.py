@@ -54,7 +54,7 @@ class Series(Struct, frozen=True):
     def last_year(self) -> Floats:
         """Return up to a year from the first figure on, with a line across days without any."""
         known = np.flatnonzero(np.isfinite(self.values))
-        days = np.arange(max(known[0], len(self.values) - YEAR - 1), len(self.values))
+        days = np.arange(max(int(known[0]), len(self.values) - YEAR - 1), len(self.values))
         return np.interp(days, known, self.values[known])
 
 

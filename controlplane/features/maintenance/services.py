@@ -6,7 +6,7 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Any
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.transaction import Command
@@ -165,10 +165,8 @@ def _refusals(state: ClusterState, plan: RunPlan) -> Iterator[FieldError]:
 def _order(context: Context, new: NewMaintenanceRun) -> tuple[list[Node], RunOptions]:
     """Raises UpgradeUnfinished, ValidationFailed with every error."""
     require_level(context.state, REVIEW_LEVEL, "a rolling update")
-    options = RunOptions(
-        **{name: value for name in RunOptions.__struct_fields__ if (value := getattr(new, name))}
-        | {"reboots": new.reboots}
-    )
+    given = {name: value for name in RunOptions.__struct_fields__ if (value := getattr(new, name))}
+    options = replace(RunOptions(**given), reboots=new.reboots)
     chosen, errors = _selected(context.state, new)
     errors += _until_faults(context, new.until)
     if options.needs_terminal != (new.terminal is not None):
@@ -304,7 +302,7 @@ def _node_view(state: ClusterState, run: MaintenanceRun, entry: RunNode) -> RunN
     if node is None or (mark := node.maintenance) is None or mark.run != run.id:
         return RunNodeView(**asdict(entry), summary=_summary(entry))
     return RunNodeView(
-        **asdict(entry) | {"detail": mark.detail},
+        **asdict(replace(entry, detail=mark.detail)),
         summary=_summary(entry),
         address=without_port(node.address).strip("[]"),
         stage=mark.stage,

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import hashlib
 from collections.abc import Iterator
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any, TypeVar, cast
 
 import msgspec
 from msgspec import Meta, Struct
@@ -77,7 +77,7 @@ def parse(document: bytes, kind: type[T], what: str) -> T:
 
 
 def hasher(digest: str) -> hashlib._Hash:
-    return hashlib.new(digest.partition(":")[0])
+    return cast("hashlib._Hash", hashlib.new(digest.partition(":")[0]))
 
 
 def check_digest(digest: str, found: hashlib._Hash, what: str) -> None:

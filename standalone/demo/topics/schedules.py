@@ -39,7 +39,9 @@ SCHEDULES: dict[str, dict[str, Any]] = {
 def steps(present: datetime) -> Iterator[Step]:
     """Stop the clock at each time of a schedule, so that it jumps over none of its operations."""
     for name, fields in SCHEDULES.items():
-        made = fields | dict.fromkeys(("created_at", "updated_at", "after"), present)
+        made: dict[str, Any] = fields | dict.fromkeys(
+            ("created_at", "updated_at", "after"), present
+        )
         schedule, at = VmSchedule(id="", name=name, tenant=DEFAULT_TENANT, **made), present
         for _ in range(RUNS):
             due = last_time(schedule, at - MARGIN)

@@ -144,7 +144,8 @@ async def test_a_token_without_a_real_signature_is_refused(world, algorithm):
 
     def forged(**claims):
         stated = jwt.decode(honest(**claims), options={"verify_signature": False})
-        return jwt.encode(stated, jwt.Key.load(key, algorithm), headers={"kid": public["kid"]})
+        secret = key and jwt.Key.from_secret(key)
+        return jwt.encode(stated, secret, algorithm, headers={"kid": public["kid"]})
 
     world.provider.token = forged
     assert f"is signed with {algorithm}" in refusal(await world.try_sign_on())[1]
