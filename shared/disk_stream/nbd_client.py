@@ -226,7 +226,7 @@ class NbdClient:
         return data
 
     def _take_into(self, view: memoryview) -> None:
-        if self._input.readinto(view) < len(view):
+        if self._input.readinto(view) != len(view):
             raise ConnectionResetError(errno.ECONNRESET, "the connection was lost")
 
     def _cut(self, error: OSError) -> Exception:
