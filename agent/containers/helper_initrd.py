@@ -30,6 +30,8 @@ MODULES = {
 _PACKAGED_PROGRAMS = ("lvm", "dmsetup", "ntfs-3g")
 _LIBRARY_DIR = "lib/x86_64-linux-gnu"
 _PYTHON_OPTIONS = ("-S", "-X", "utf8")
+# Version 2 has no references, which vary between runs of older Pythons. It lacks 3.14's slices.
+_MARSHAL_VERSION = 2 if sys.version_info < (3, 14) else marshal.version
 _MAIN = "from agent.browse.guest.main import main"
 # When it exits, the kernel panics and reboots, which ends the domain. At fixed addresses, an
 # emulator translates blkid and lvm only once; the guest is untrusted either way.
@@ -88,8 +90,9 @@ def own_files() -> Files:
             files[f"{place}.so"] = PROGRAM, path.read_bytes()
             programs.append(file)
         elif path.suffix == ".py" and name != "os.path":
-            # Compiling would take the guest seconds. Version 2 has no references, which vary.
-            code = marshal.dumps(compile(path.read_bytes(), name, "exec", dont_inherit=True), 2)
+            # Compiling would take the guest seconds.
+            compiled = compile(path.read_bytes(), name, "exec", dont_inherit=True)
+            code = marshal.dumps(compiled, _MARSHAL_VERSION)
             files[f"{place}.pyc"] = FILE, importlib.util.MAGIC_NUMBER + bytes(12) + code
     return files | _library_files(libraries(*programs))
 

@@ -129,6 +129,9 @@ class LocalProgram:
         try:
             with urllib.request.urlopen(f"{self.url}/-/ready", timeout=ANSWER_LIMIT_S):
                 return True
+        except urllib.error.HTTPError as error:
+            error.close()
+            return False
         except OSError:
             return False
 

@@ -213,7 +213,10 @@ def _healthy(url: str) -> bool:
     try:
         with urllib.request.urlopen(url, timeout=2.0) as answer:
             return b'"true"' in answer.read()
-    except (urllib.error.URLError, OSError):
+    except urllib.error.HTTPError as error:
+        error.close()
+        return False
+    except OSError:
         return False
 
 
