@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import subprocess
-import sys
 import tarfile
 from collections.abc import Sequence
 from pathlib import Path
@@ -11,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from shared.version import VERSION
-from tests.release.build import archive_name, build
+from tests.release.build import archive_name, build, node_python
 from tests.release.kept import put_archives
 from tests.release.parts import AGENT, CONTROLPLANE, PARTS, REPOSITORY, VAULT, Part
 
@@ -51,7 +50,7 @@ def installed(
     (place / "archive").mkdir()
     _run("tar", "--extract", "--file", archives / archive_name(part), "-C", place / "archive")
     environment = place / "environment"
-    _run(sys.executable, "-m", "venv", environment)
+    _run(node_python().path, "-m", "venv", environment)
     _run(
         *(environment / "bin" / "python", "-m", "pip", "--disable-pip-version-check", "install"),
         *("--no-index", "--require-hashes", "--find-links", place / "archive" / "wheels"),
