@@ -40,7 +40,7 @@ def own_environment() -> Path:
             f"NovaCron is installed in {packages}, outside a virtual environment",
             "use the Debian package (see docs/install.md), or a virtual environment",
         )
-    if not _is_open(Path(sys.base_prefix)):
+    if not _is_open(Path(sys.base_prefix).resolve()):
         raise CliError(
             f"other users cannot run the Python in {sys.base_prefix}",
             "create the virtual environment with the system Python: "
@@ -64,6 +64,7 @@ def _copy(prefix: Path, mark: str, version: str) -> None:
             path.chmod(mode | stat.S_IRGRP | stat.S_IROTH | runs)
     for script in (draft / "bin" / name for name in SCRIPTS):
         script.write_text(script.read_text().replace(str(prefix), str(PLACE)))
+    _resolve_interpreter(draft)
     (draft / mark).write_text(version)
     os.sync()  # After a power loss, empty modules would pass for a complete copy.
     for directory in (PLACE.parent, PLACE.parent.parent):
@@ -71,6 +72,17 @@ def _copy(prefix: Path, mark: str, version: str) -> None:
     shutil.rmtree(PLACE, ignore_errors=True)
     draft.rename(PLACE)
     sync_directory(PLACE.parent)
+
+
+def _resolve_interpreter(environment: Path) -> None:
+    """Bypass a link to the interpreter, such as pyenv's, which other users may not reach."""
+    base = Path(sys.base_prefix)
+    settings = environment / "pyvenv.cfg"
+    settings.write_text(settings.read_text().replace(f"= {base}/", f"= {base.resolve()}/"))
+    for link in filter(Path.is_symlink, list(environment.glob("bin/python*"))):
+        if (target := link.readlink()).is_relative_to(base):
+            link.unlink()
+            link.symlink_to(base.resolve() / target.relative_to(base))
 
 
 def _digest() -> str:
@@ -83,4 +95,5 @@ def _digest() -> str:
 def _is_open(path: Path) -> bool:
     """Return whether all users may enter a directory and all its parents."""
     found = path.resolve()
-    return all(each.stat().st_mode & stat.S_IXOTH for each in (found, *found.parents))
+    directories = (found, *found.parents, *path.parents)
+    return all(directory.stat().st_mode & stat.S_IXOTH for directory in directories)
