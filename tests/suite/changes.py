@@ -30,6 +30,7 @@ BY_PATH = {
     "pyproject.toml": ("*",),
     "tests/conftest.py": ("*",),
     "dev": ("*/test_dev_*", "*/test_suite_*"),
+    ".python-version": ("*/test_dev*",),
     ".ci/*": ("*/test_suite_*",),
     "docs/*": ("*manual*", "*examples*", "*/test_proxies.py"),
     "ansible/*": ("*/test_site*", "*role*"),

@@ -30,10 +30,11 @@ def test_help_in_a_fresh_clone_installs_nothing(tmp_path: Path, words: str) -> N
     for tool in ("cat", "dirname", "readlink"):
         (tools / tool).symlink_to(shutil.which(tool) or tool)
     script = shutil.copy(ROOT / "dev", tmp_path)
+    shutil.copy(ROOT / ".python-version", tmp_path)
 
     printed = subprocess.check_output(
         ["/bin/bash", script, *words.split()], env={"PATH": str(tools)}, text=True
     )
 
     assert f"./dev {words.split()[0]}" in printed
-    assert {path.name for path in tmp_path.iterdir()} == {"bin", "dev"}
+    assert {path.name for path in tmp_path.iterdir()} == {"bin", "dev", ".python-version"}

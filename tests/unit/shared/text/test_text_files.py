@@ -136,4 +136,4 @@ def test_a_fault_of_toml_names_the_character_behind_it(text: str, reason: str) -
 
 def test_a_fault_of_json_has_its_line() -> None:
     with pytest.raises(TextUnreadable, match="line 3 column 1"):
-        parse_json('{"a": 1,\n"b": 2,\n}', "a.json")
+        parse_json('{"a": 1,\n"b": 2,\n]', "a.json")
