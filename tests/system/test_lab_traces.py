@@ -22,7 +22,7 @@ pytestmark = pytest.mark.lab
 NODES_ONLY = LabPlan(nodes=2, replicas=0)
 # What `./dev lab up` does, with a line on standard output when the named step begins.
 BUILD = """\
-import sys
+import sys, time
 from tests.lab import cluster, network, runtime, signals
 from tests.lab.nodes import LightNode
 
@@ -42,7 +42,8 @@ try:
     lab.up()
     if sys.argv[1] == "up":
         print("up", flush=True)
-    signals.signal.pause()
+    while True:  # `signal.pause` would miss a signal that arrives just before it
+        time.sleep(0.1)
 finally:
     lab.down()
 """
