@@ -114,11 +114,14 @@ import re
 import traceback
 from pathlib import Path
 
-from ansible.module_utils.basic import AnsibleModule, missing_required_lib
+from ansible.module_utils.basic import missing_required_lib
 from ansible_collections.novacron.cluster.plugins.module_utils.api import (
     ARGUMENTS,
     bare_token,
     require_connection,
+)
+from ansible_collections.novacron.cluster.plugins.module_utils.private_option import (
+    PrivateOptionModule,
 )
 
 try:
@@ -292,7 +295,8 @@ def _transport(params):
 
 
 def main():
-    module = AnsibleModule(
+    module = PrivateOptionModule(
+        "fields",
         argument_spec={
             **ARGUMENTS,
             "kind": {"type": "str", "required": True},
@@ -306,9 +310,6 @@ def main():
         },
         supports_check_mode=True,
     )
-    # Ansible would mask every value of the fields in diffs and messages: mask only the secrets.
-    fields, module.params["fields"] = module.params["fields"], HIDDEN
-    module.no_log_values = _texts(module.params["token"])
     if IMPORT_ERROR:
         module.fail_json(msg=missing_required_lib("novacron-client"), exception=IMPORT_ERROR)
     require_connection(module)
@@ -316,8 +317,8 @@ def main():
     kind = objects.KINDS.get(kind_name)
     if kind is None:
         module.fail_json(msg=f"there is no kind {kind_name!r}; {nearest(kind_name, objects.KINDS)}")
-    fields = converted(fields, kind.shape)
-    module.no_log_values |= _texts({secret: fields.get(secret) for secret in kind.secrets})
+    fields = converted(module.private or {}, kind.shape)
+    module.mask(_texts({secret: fields.get(secret) for secret in kind.secrets}))
     if not name or fields.get(kind.identity, name) != name:
         module.fail_json(msg=f"name must not be empty, or differ from fields.{kind.identity}")
     task = ObjectTask(module, kind, {kind.identity: name, **fields})

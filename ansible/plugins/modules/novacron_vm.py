@@ -112,11 +112,13 @@ plan:
 
 from itertools import zip_longest
 
-from ansible.module_utils.basic import AnsibleModule
 from ansible_collections.novacron.cluster.plugins.module_utils.api import (
     ARGUMENTS,
     ApiError,
     connect,
+)
+from ansible_collections.novacron.cluster.plugins.module_utils.private_option import (
+    PrivateOptionModule,
 )
 
 # Fields of a VM's spec that can be changed.
@@ -175,7 +177,7 @@ class VmTask:
 
     def _create(self):
         wanted = self.module.params
-        if wanted["spec"] is None and wanted["template"] is None:
+        if self.module.private is None and wanted["template"] is None:
             raise ApiError(f"there is no VM {wanted['name']!r}: set spec or template to create it")
         power = wanted["state"].replace("present", "running")
         body = {
@@ -358,7 +360,8 @@ def _covers(actual, wanted):
 
 
 def main():
-    module = AnsibleModule(
+    module = PrivateOptionModule(
+        "spec",
         argument_spec={
             **ARGUMENTS,
             "name": {"type": "str", "required": True},
@@ -378,12 +381,8 @@ def main():
         },
         supports_check_mode=True,
     )
-    # Ansible would mask every value of the spec in the result: mask only the token.
-    spec = module.params["spec"]
-    module.params["spec"] = spec and _masked(spec)
-    module.no_log_values = {module.params["token"]} - {None, ""}
     try:
-        module.exit_json(**VmTask(module, spec or {}).run())
+        module.exit_json(**VmTask(module, module.private or {}).run())
     except ApiError as error:
         module.fail_json(msg=str(error), problem=error.problem)
 

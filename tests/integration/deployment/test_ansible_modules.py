@@ -49,6 +49,8 @@ class Ansible:
             "NOVACRON_ENDPOINT": world.replica.api_url,
             "NOVACRON_CA": str(world.cell.files.ca_file),
             "NOVACRON_TOKEN": world.cell.token,
+            # Ansible imports it itself, and the warning would precede the JSON.
+            "PYTHONWARNINGS": "ignore:DSA is deprecated",
         }
 
     async def run(self, module: str, arguments: dict[str, Any], *options: str) -> dict[str, Any]:
@@ -448,6 +450,8 @@ async def test_bad_object_is_refused_with_the_cause_and_without_its_values(
         "there is no tenant 'wbe'": declared("vm", "web") | {"state": "absent", "tenant": "wbe"},
         "cannot read the CA certificate": user | {"ca": "/missing"},
         "differ from fields.name": user | {"fields": {"name": "eve"}},
+        "fields must be a dictionary": user | {"fields": ["swordfish"]},
+        "Unsupported parameters": user | {"allow_all": True},
     }
     (*results, planned), said = await ansible.play(
         [*bad.values(), image], "--check", "--diff", "-vvv"
