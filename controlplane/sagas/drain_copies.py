@@ -13,8 +13,9 @@ from controlplane.rules.standbys import only_copies_on
 from controlplane.sagas.context import StepContext
 from controlplane.sagas.drain_action import DrainAction, DrainActionKind
 from controlplane.state.cluster_state import ClusterState
-from shared.derived.standby_rules import present_series
+from shared.derived.standby_rules import present_series, standby_of, why_without_copies
 from shared.model import Node, Vm
+from shared.records.standbys import Standby
 
 # By then the leader has searched for another node, so a recorded problem is not an old one.
 SEARCH_LIMIT = timedelta(seconds=20)
@@ -73,7 +74,14 @@ def copies_stay(vm: Vm, why: str) -> str:
 def why_no_source(state: ClusterState, vm: Vm) -> str:
     """Return why a VM's node cannot send a new copy; empty if it can."""
     own = state.find(Node, vm.status.node or "")
-    return "its own node is unreachable" if own is None or own.unreachable_since else ""
+    if own is None or own.unreachable_since:
+        return "its own node is unreachable"
+    if restore_hold(state.cluster()):
+        # Without the hold, the copies of a VM that gets no more would be deleted at once.
+        standby = standby_of((stored.record for stored in state.all_of(Standby)), vm)
+        if standby is None or why_without_copies(vm, own):
+            return "it gets no new copies, and the cluster's restore is not reviewed"
+    return ""
 
 
 def _why_stuck(state: ClusterState, vm: Vm) -> str:

@@ -16,10 +16,13 @@ from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.expiry.checks import check_expiries
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
+from controlplane.services.cluster.restore_review import confirm_restore
 from controlplane.services.context import Permission
 from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
+from controlplane.services.schemas.restore_review import RestoreConfirmation
+from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm, plan_migration
 from controlplane.services.vm.vms import act_on_vm, change_vm, create_vm, delete_vm
@@ -32,6 +35,7 @@ from shared.records.identity import Tenant
 from tests.sim.bench import ADMIN
 from tests.sim.components.images import add_image, from_image
 from tests.sim.components.node import SHARED_POOL
+from tests.sim.disaster import Disaster
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.standby_bench import StandbyBench, run
 from tests.worlds.sim.fencing import cut_off
@@ -123,6 +127,29 @@ def test_drain_names_a_vm_whose_copies_cannot_leave_unless_it_is_skipped() -> No
         assert bench.copies
 
     run(story, nodes=2)
+
+
+def test_drain_names_needless_copies_that_an_unreviewed_restore_keeps() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(every_s=HOUR_S)
+        keeper, disaster = bench.keeper.name, Disaster(bench)
+        backup, order = await disaster.back_up(), DiskMoveOrder(pool=SHARED_POOL)
+        await bench.succeeds(move_disk(bench.cluster.context(), ADMIN, "web-1", "root", order))
+        await disaster.strike(backup)
+        await disaster.until_recovered()
+        await bench.until(lambda: bench.vm.spec.disks[0].pool == SHARED_POOL)
+        context = bench.cluster.context()
+
+        assert (await plan_drain(context, ADMIN, keeper, DrainOrder())).blocked == 1
+        failed = await bench.ended(await drain_node(context, ADMIN, keeper, DrainOrder()))
+        assert failed.error is not None
+        assert "restore is not reviewed" in failed.error.errors[0].message
+        assert bench.copies
+
+        await confirm_restore(context, ADMIN, RestoreConfirmation())
+        await bench.succeeds(drain_node(context, ADMIN, keeper, DrainOrder()))
+
+    run(story)
 
 
 def test_copies_leave_a_full_node_for_one_that_fits_and_stay_there() -> None:
