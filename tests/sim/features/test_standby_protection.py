@@ -129,15 +129,26 @@ def test_drain_names_a_vm_whose_copies_cannot_leave_unless_it_is_skipped() -> No
     run(story, nodes=2)
 
 
-def test_drain_names_needless_copies_that_an_unreviewed_restore_keeps() -> None:
+@pytest.mark.parametrize("change", ["disk-moved", "label-changed"])
+def test_drain_names_needless_copies_that_an_unreviewed_restore_keeps(change: str) -> None:
+    async def label(bench: StandbyBench, tier: str) -> None:
+        await change_vm(bench.cluster.context(), ADMIN, "web-1", VmPatch(labels={"tier": tier}))
+
     async def story(bench: StandbyBench) -> None:
-        await bench.protect(every_s=HOUR_S)
+        await bench.begin()
+        await label(bench, "gold")
+        await bench.add_standby(every_s=HOUR_S, vm=None, labels={"tier": "gold"})
+        await bench.next_copy()
         keeper, disaster = bench.keeper.name, Disaster(bench)
         backup, order = await disaster.back_up(), DiskMoveOrder(pool=SHARED_POOL)
-        await bench.succeeds(move_disk(bench.cluster.context(), ADMIN, "web-1", "root", order))
+        if change == "disk-moved":
+            await bench.succeeds(move_disk(bench.cluster.context(), ADMIN, "web-1", "root", order))
         await disaster.strike(backup)
         await disaster.until_recovered()
-        await bench.until(lambda: bench.vm.spec.disks[0].pool == SHARED_POOL)
+        if change == "disk-moved":
+            await bench.until(lambda: bench.vm.spec.disks[0].pool == SHARED_POOL)
+        else:
+            await label(bench, "bronze")
         context = bench.cluster.context()
 
         assert (await plan_drain(context, ADMIN, keeper, DrainOrder())).blocked == 1
