@@ -83,9 +83,9 @@ class Users:
         outcome = detail = "done"
         try:
             action(vm, rng)
-        except WaitTimeout as error:
-            history.fail(f"{action.__name__} of {vm.name} never ends: {error}", vm.name)
         except ClientError as error:
+            if timeout := _timeout_behind(error):
+                history.fail(f"{action.__name__} of {vm.name} never ends: {timeout}", vm.name)
             is_problem = isinstance(error, ProblemError)
             outcome, detail = error.problem.code if is_problem else type(error).__name__, str(error)
             if outcome in ("internal", "illegal_transition"):
@@ -270,6 +270,13 @@ class Users:
         ports = (guest.OPEN_PORT, guest.SWITCHED_PORT)[: rng.randint(1, 2)]
         allow = [f"udp:{port}" for port in ports]
         self._api.security_groups.update(guest.SECURITY_GROUP, allow=allow)
+
+
+def _timeout_behind(error):
+    """An action's cleanup is refused while its operation runs, which must not hide the timeout."""
+    while error is not None and not isinstance(error, WaitTimeout):
+        error = error.__context__
+    return error
 
 
 def _one(rng, items):
