@@ -352,6 +352,8 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     held_generation: int = 0
     # The disks whose files are all encrypted, according to their headers.
     encrypted_disks: tuple[str, ...] = ()
+    # The last epoch of a restored cluster in which a person has set a NIC's security groups.
+    groups_epoch: int = 0
 
 
 class Vm(Record, frozen=True, kw_only=True):

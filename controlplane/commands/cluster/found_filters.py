@@ -1,13 +1,14 @@
-"""Keeps the security groups of NICs that are unfiltered in a restored backup, and got them since.
+"""Keeps the security groups that NICs have got since a restored backup.
 
-The node's record copy names them. Without this, the restored record would open the guest's ports.
+The node's record copy names them. Without this, the restored record would open the guest's ports,
+or end a quarantine. A copy never makes a NIC unfiltered.
 """
 
 from __future__ import annotations
 
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.cluster.record_copy import RecordCopy, continues_backup
 from controlplane.commands.network.nic_groups import group_named
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Author, Transaction
@@ -15,15 +16,20 @@ from shared.derived.vm_properties import ports_of
 from shared.model import Vm
 
 
-def has_unfiltered_nic(vm: Vm) -> bool:
-    return vm.adoption is None and not vm.deleting and any(not nic.groups for nic in vm.spec.nics)
+def may_have_filters(vm: Vm) -> bool:
+    return vm.adoption is None and not vm.deleting and bool(vm.spec.nics)
 
 
 def keep_filters(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author) -> None:
-    """Give a VM's unfiltered NICs the copy's groups, and create those that are missing."""
-    if not has_unfiltered_nic(vm):
+    """Give a VM's NICs the copy's groups, and create those that are missing.
+
+    A NIC's recorded groups are replaced only if the copy is known to have the later decision.
+    """
+    if not may_have_filters(vm):
         return
-    newer = copy.vm
+    newer, cluster = copy.vm, transaction.cluster()
+    is_set_since_restore = cluster is not None and vm.status.groups_epoch == cluster.epoch
+    is_later = continues_backup(cluster, copy) and not is_set_since_restore
     found = {
         port.mac: nic.groups
         for nic, port in zip(
@@ -32,7 +38,8 @@ def keep_filters(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author)
     }
     nics, kept = list(vm.spec.nics), set[str]()
     for index, port in enumerate(ports_of(vm.id, vm.spec, vm.ports)):
-        if not nics[index].groups and (groups := found.get(port.mac)):
+        recorded, groups = nics[index].groups, found.get(port.mac)
+        if groups and groups != recorded and (is_later or not recorded):
             nics[index] = replace(nics[index], groups=groups, unfiltered=False)
             kept.update(groups)
             transaction.event(

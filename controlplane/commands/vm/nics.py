@@ -145,10 +145,21 @@ class SetNicGroups(Struct, frozen=True, kw_only=True, tag="set_nic_groups"):
         if faults := tuple(group_faults(transaction, vm.tenant, nic, "", **kind)):
             raise ValidationFailed(faults)
         nic = with_default_group(transaction, vm.tenant, nic, port, self.by)
+        decided = _with_groups_epoch(transaction, vm)
         if nic != vm.spec.nics[index]:
-            changed = with_nic_spec(vm, index, nic)
+            changed = with_nic_spec(decided, index, nic)
             record_nic(transaction, changed, port, self.by, "set_nic", "nic_changed")
+        elif decided != vm:
+            _put(transaction, decided)
         return vm.id
+
+
+def _with_groups_epoch(transaction: Transaction, vm: Vm) -> Vm:
+    """Return a VM whose security groups no record copy from before a restore replaces."""
+    cluster = transaction.cluster()
+    if cluster is None or cluster.restored is None or not has_level(transaction, REVIEW_LEVEL):
+        return vm
+    return replace(vm, status=replace(vm.status, groups_epoch=cluster.epoch))
 
 
 class SetNicLink(Struct, frozen=True, kw_only=True, tag="set_nic_link"):

@@ -15,7 +15,7 @@ from collections.abc import Callable, Iterable, Mapping
 
 from controlplane.cluster_backup.record_copies import copy_query, open_copy
 from controlplane.commands.cluster.found_deletions import newest_copy
-from controlplane.commands.cluster.found_filters import has_unfiltered_nic
+from controlplane.commands.cluster.found_filters import may_have_filters
 from controlplane.commands.cluster.found_removals import unused_disks
 from controlplane.commands.cluster.found_snapshots import is_newer
 from controlplane.commands.cluster.found_update import RecordFoundUpdate
@@ -264,7 +264,7 @@ class Recover:
     ) -> RecordCopy | None:
         """Return the newest record copy of a restored VM that may know more than its domain.
 
-        That is a change of its running guest, a NIC's first security group, a snapshot's deletion,
+        That is a change of its running guest, a NIC's security groups, a snapshot's deletion,
         a disk's removal, the settings of a container's new image, the TPM state of a stopped VM
         that was moving, or a deletion or an undelete.
 
@@ -288,7 +288,7 @@ class Recover:
             and not unused_disks(vm, found.sighting.disks)
             for found in seen
         )
-        if is_same_guest and not (has_unfiltered_nic(vm) or vm.disks.snapshots):
+        if is_same_guest and not (may_have_filters(vm) or vm.disks.snapshots):
             return None
         copies = []
         for node_id in (key for key, survey in surveys.items() if vm_id in survey.record_copies):

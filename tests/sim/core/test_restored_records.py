@@ -25,14 +25,17 @@ from controlplane.services.vm.vms import act_on_vm
 from controlplane.sessions.agent_sessions import QUERIES_PER_NODE_MAX
 from shared.derived.states import VmAction
 from shared.errors import StateConflict
-from shared.model import NicSpec
+from shared.model import DEFAULT_TENANT, NicSpec
 from shared.parts.hardware import HardwareSpec
+from shared.records.network.security_groups import SecurityGroup
 from shared.records.tpm import SavedFirmware, TpmState
 from tests.sim.components.encryptor import PlainEncryptor
 from tests.sim.observers.events import SaidOff
 from tests.sim.recovery_bench import RecoveryBench, run
 
 WEB = NewSecurityGroup(name="web", allow=("tcp:443",))
+QUARANTINE = NewSecurityGroup(name="quarantine", allow=("tcp:22",))
+SMTP = NewSecurityGroup(name="smtp", allow=("tcp:25",))
 DB = NewNetwork(name="db", subnet="10.0.5.0/24", bridge="br0")
 
 
@@ -60,6 +63,96 @@ def test_a_nic_keeps_the_group_that_it_got_after_the_backup(
         assert [str(rule) for rule in firewall.inbound] == ["tcp:443"]
         assert bench.vm("web-1").spec.nics[0].groups == ("web",)
         assert bench.vm("open").spec.nics[0].groups == ()
+
+    run(story)
+
+
+async def back_up_filtered_vm(bench: RecoveryBench) -> None:
+    await bench.call(create_group, WEB)
+    await bench.create("web-1", nics=(NicSpec(network="lan", groups=("web",)),))
+    await asyncio.sleep(5)
+    await bench.back_up()
+
+
+async def set_group(bench: RecoveryBench, group: NewSecurityGroup) -> None:
+    if bench.state.named(SecurityGroup, group.name, DEFAULT_TENANT) is None:
+        await bench.call(create_group, group)
+    await bench.call(set_nic_groups, "web-1", "lan", NicPatch(groups=(group.name,)))
+
+
+def open_ports(bench: RecoveryBench) -> tuple[str, ...]:
+    vm = bench.vm("web-1")
+    (firewall,) = bench.node_of(vm).state.firewalls_of(vm.id)
+    return tuple(str(rule) for rule in firewall.inbound)
+
+
+@pytest.mark.parametrize("is_stopped", [False, True], ids=["running", "stopped"])
+def test_a_quarantine_outlasts_a_restore(is_stopped: bool) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await back_up_filtered_vm(bench)
+        await set_group(bench, QUARANTINE)
+        if is_stopped:
+            await bench.call(act_on_vm, "web-1", VmAction.STOP)
+
+        await bench.restore()
+        await asyncio.sleep(10)
+
+        assert open_ports(bench) == QUARANTINE.allow
+
+    run(story)
+
+
+def test_a_nic_that_became_unfiltered_gets_the_groups_of_the_backup() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await back_up_filtered_vm(bench)
+        await bench.call(set_nic_groups, "web-1", "lan", NicPatch(unfiltered=True))
+
+        await bench.restore()
+        await asyncio.sleep(10)
+
+        assert open_ports(bench) == WEB.allow
+
+    run(story)
+
+
+def test_an_outdated_copy_does_not_end_a_quarantine_of_the_backup() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await back_up_filtered_vm(bench)
+        node = bench.node_of(bench.vm("web-1"))
+        node.crash_agent()
+        await set_group(bench, QUARANTINE)
+        await bench.back_up()
+
+        await bench.disaster.strike(bench.backup)
+        node.start_agent()
+        await bench.disaster.until_recovered()
+        await asyncio.sleep(10)
+
+        assert open_ports(bench) == QUARANTINE.allow
+
+    run(story)
+
+
+@pytest.mark.parametrize("chosen", [None, WEB, SMTP], ids=["none", "the backup's", "another"])
+def test_groups_that_were_set_during_a_recovery_outrank_the_copy(
+    chosen: NewSecurityGroup | None,
+) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await back_up_filtered_vm(bench)
+        await set_group(bench, QUARANTINE)
+        await asyncio.sleep(5)
+        node = bench.node_of(bench.vm("web-1"))
+        node.crash_agent()
+        await bench.disaster.strike(bench.backup)
+        await asyncio.sleep(40)
+
+        if chosen is not None:
+            await set_group(bench, chosen)
+        node.start_agent()
+        await bench.disaster.until_recovered()
+        await asyncio.sleep(10)
+
+        assert open_ports(bench) == (chosen or QUARANTINE).allow
 
     run(story)
 
