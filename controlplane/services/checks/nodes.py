@@ -16,6 +16,7 @@ from controlplane.services.node.fencing import hold_on
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.state.cluster_state import ClusterState
 from controlplane.telemetry.windows import Rates
+from shared.derived.live_changes import has_open_attempt
 from shared.derived.maintenance import is_under_update
 from shared.derived.qemu_bugs import FIXED_RELEASES, loses_writes
 from shared.derived.watchdogs import watchdog_standing
@@ -47,6 +48,7 @@ def check_nodes(state: ClusterState, versions: Collection[str]) -> Iterator[Issu
         # In a single-node cluster, no VM could start elsewhere.
         if len(nodes) > 1 and node.state is NodeState.READY:
             yield from _fencing(node)
+            yield from _hands_off(state, node)
         if len(nodes) > 1:
             yield from _copies(node)
             yield from _copy_path(node)
@@ -250,6 +252,25 @@ def _fencing(node: Node) -> Iterator[Issue]:
             FindingCode.POWER_UNPROVEN,
             "the power devices are untested, so they might control the wrong machine",
             f"novacron node power test --off {NAME}, once it is empty",
+        )
+
+
+def _hands_off(state: ClusterState, node: Node) -> Iterator[Issue]:
+    """Yield a cordon that keeps power devices from protecting the node's guests.
+
+    A killed playbook leaves such a cordon, and some are set automatically. Without power devices,
+    ``_fencing`` reports the node anyway.
+    """
+    if not (node.hands_off and node.power and node.power.devices):
+        return
+    if guests := sum(has_open_attempt(state.vms[key].record) for key in state.vm_ids_on(node.id)):
+        yield _issue(
+            node,
+            FindingCode.NODE_HANDS_OFF,
+            "is cordoned with --hands-off, so it is not fenced and HA does not cover its VMs",
+            f"novacron node uncordon {NAME}, or to keep the cordon: novacron node cordon "
+            f"--allow-fencing {NAME}",
+            own=f"; it runs {counted(guests, 'VM')}",
         )
 
 

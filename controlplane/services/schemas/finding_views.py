@@ -58,6 +58,7 @@ class FindingCode(enum.StrEnum):
     POWER_UNREACHABLE = "power_unreachable"
     POWER_OF_ANOTHER = "power_of_another"
     POWER_UNPROVEN = "power_unproven"
+    NODE_HANDS_OFF = "node_hands_off"
     WATCHDOG_NOT_ARMED = "watchdog_not_armed"
     NODE_LOGS_UNREAD = "node_logs_unread"
     NODE_EMULATES = "node_emulates"

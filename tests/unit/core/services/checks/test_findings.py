@@ -62,6 +62,12 @@ async def test_healthy_cluster_has_only_good_findings(cell: Cell) -> None:
     assert all(not each["remedy"] for each in found)
 
 
+async def test_empty_node_may_be_hands_off(cell: Cell) -> None:
+    cell.change_node("n2", cordoned=True, hands_off=True)
+
+    assert {finding["verdict"] for finding in await cell.found()} == {"well"}
+
+
 def alarm(name: str) -> Change:
     return lambda cell: cell.set_members(replace(MEMBER, alarms=(name,)))
 
@@ -214,6 +220,10 @@ def faulty(kind: NodeFaultKind, why: str) -> Change:
         (
             lambda cell: cell.change_node("n2", power=replace(POWER, proven_at=None)),
             *("warning", "power_unproven", "node n2", "novacron node power test --off n2"),
+        ),
+        (
+            lambda cell: cell.change_node("n1", cordoned=True, hands_off=True),
+            *("warning", "node_hands_off", "node n1", "HA does not cover its VMs; it runs 1 VM"),
         ),
         (
             lambda cell: cell.change_inventory(unread_logs="web: denied"),
