@@ -37,7 +37,7 @@ class Proxy(ThreadingHTTPServer):
     ``busy``: so many requests get 503. ``file_faults`` are for the next requests for flat files:
     "busy", "cut", "whole", "page", "shifted" or "expired". ``rewrites`` change all SOAP answers.
     ``descriptor_fault`` is for all descriptors: "forbidden", "sparse" or "shifted".
-    ``guest`` has a real guest's ``start`` and its blocking ``shut_down``.
+    ``guest`` has a real guest's ``start`` and its ``shut_down``, which also tells the simulator.
     """
 
     daemon_threads = True
@@ -127,15 +127,15 @@ class _Handler(BaseHTTPRequestHandler):
             return self._send(500, _RESTRICTED)
         # Go cannot tell an empty text from none.
         body = body.replace(b"<annotation></annotation>", b"<annotation> </annotation>")
-        request = (self.command, self.path, body, {"Cookie": self._session})
         if call == "ShutdownGuest" and proxy.guest is not None:
-            threading.Thread(
-                target=lambda: (proxy.guest.shut_down(), proxy.forward(*request))
-            ).start()
+            # Not forwarded: the client has usually logged out by the time the guest is off.
+            threading.Thread(target=proxy.guest.shut_down).start()
             empty = '<ShutdownGuestResponse xmlns="urn:vim25"/>'
             answer = f'<e:Envelope xmlns:e="{_SOAP}"><e:Body>{empty}</e:Body></e:Envelope>'
             return self._send(200, answer.encode())
-        status, answer, cookie = proxy.forward(*request)
+        status, answer, cookie = proxy.forward(
+            self.command, self.path, body, {"Cookie": self._session}
+        )
         if call == "PowerOnVM_Task" and proxy.guest is not None:
             proxy.guest.start()
         if call == "Login" and status == 200:

@@ -6,6 +6,8 @@ import contextlib
 from collections.abc import Iterator
 from pathlib import Path
 
+from pyVmomi import vim
+
 from tests.contract.agent_guest import download_agent_guest
 from tests.lab.commands import attempt
 from tests.lab.guests.boot_disk import download_syslinux
@@ -41,6 +43,8 @@ class VsphereCell:
         node = self.cell.old.node
         attempt("virsh", "-c", node.libvirt_uri, "shutdown", WEB)
         wait_until(lambda: "shut off" in virsh(node, "domstate", WEB), "the old guest to be off")
+        with contextlib.suppress(vim.fault.InvalidPowerState):  # The vault repeats its request.
+            self.vm.ShutdownGuest()
 
 
 @contextlib.contextmanager
