@@ -177,7 +177,12 @@ class Engines:
             raise Unavailable(f"the vault cannot start a process: {error}") from error
         with self._lock:
             self._running.add(engine)
+            is_stopping = self._is_stopping
         engine.follow(lambda: self._forget(engine))
+        if is_stopping:  # ``stop`` has missed this engine, which would outlive the vault.
+            engine.kill()
+            engine.wait()
+            raise Unavailable("the vault is stopping: retry")
         return engine
 
     def ask(self, order: Order, limit_s: float | None = ANSWER_LIMIT_S) -> Mapping[str, Any]:

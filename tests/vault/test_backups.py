@@ -9,6 +9,7 @@ import time
 from collections.abc import Iterator
 from pathlib import Path
 
+import psutil
 import pytest
 
 from shared.errors import Unavailable
@@ -283,3 +284,13 @@ def test_a_repeated_deletion_gets_the_result_of_a_slow_one(impatient: VaultServi
         with contextlib.suppress(Unavailable):
             answer = impatient.answer(deletion)
     assert answer == BackupsDeleted(deleted=("backup-1",))
+
+
+def test_no_engine_outlives_the_stop_of_its_vault(tmp_path: Path) -> None:
+    engines, children = Engines(tmp_path / "borg", "stopping"), set(psutil.Process().children())
+    engines.stop()
+
+    with pytest.raises(Unavailable, match="is stopping"):
+        engines.ask({"do": "free", "url": str(tmp_path), "passphrase": "", "vm": "vm-1"})
+
+    assert set(psutil.Process().children()) <= children
