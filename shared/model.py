@@ -352,8 +352,8 @@ class VmStatus(Struct, frozen=True, kw_only=True, gc=False):
     held_generation: int = 0
     # The disks whose files are all encrypted, according to their headers.
     encrypted_disks: tuple[str, ...] = ()
-    # The last epoch of a restored cluster in which a person has set a NIC's security groups.
-    groups_epoch: int = 0
+    # The MACs whose security groups a person has set since a restore, each with that epoch.
+    groups_set: tuple[tuple[str, int], ...] = ()
 
 
 class Vm(Record, frozen=True, kw_only=True):

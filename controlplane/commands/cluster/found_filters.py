@@ -28,8 +28,9 @@ def keep_filters(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author)
     if not may_have_filters(vm):
         return
     newer, cluster = copy.vm, transaction.cluster()
-    is_set_since_restore = cluster is not None and vm.status.groups_epoch == cluster.epoch
-    is_later = continues_backup(cluster, copy) and not is_set_since_restore
+    set_since_restore = {
+        mac for mac, epoch in vm.status.groups_set if cluster and epoch == cluster.epoch
+    }
     found = {
         port.mac: nic.groups
         for nic, port in zip(
@@ -39,6 +40,7 @@ def keep_filters(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author)
     nics, kept = list(vm.spec.nics), set[str]()
     for index, port in enumerate(ports_of(vm.id, vm.spec, vm.ports)):
         recorded, groups = nics[index].groups, found.get(port.mac)
+        is_later = continues_backup(cluster, copy) and port.mac not in set_since_restore
         if groups and groups != recorded and (is_later or not recorded):
             nics[index] = replace(nics[index], groups=groups, unfiltered=False)
             kept.update(groups)

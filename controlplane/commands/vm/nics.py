@@ -145,7 +145,7 @@ class SetNicGroups(Struct, frozen=True, kw_only=True, tag="set_nic_groups"):
         if faults := tuple(group_faults(transaction, vm.tenant, nic, "", **kind)):
             raise ValidationFailed(faults)
         nic = with_default_group(transaction, vm.tenant, nic, port, self.by)
-        decided = _with_groups_epoch(transaction, vm)
+        decided = _with_groups_set(transaction, vm, port.mac)
         if nic != vm.spec.nics[index]:
             changed = with_nic_spec(decided, index, nic)
             record_nic(transaction, changed, port, self.by, "set_nic", "nic_changed")
@@ -154,12 +154,15 @@ class SetNicGroups(Struct, frozen=True, kw_only=True, tag="set_nic_groups"):
         return vm.id
 
 
-def _with_groups_epoch(transaction: Transaction, vm: Vm) -> Vm:
-    """Return a VM whose security groups no record copy from before a restore replaces."""
+def _with_groups_set(transaction: Transaction, vm: Vm, mac: str) -> Vm:
+    """Return a VM in which no record copy from before a restore replaces this NIC's groups."""
     cluster = transaction.cluster()
     if cluster is None or cluster.restored is None or not has_level(transaction, REVIEW_LEVEL):
         return vm
-    return replace(vm, status=replace(vm.status, groups_epoch=cluster.epoch))
+    macs = {port.mac for port in ports_of(vm.id, vm.spec, vm.ports)}
+    epochs = dict(vm.status.groups_set) | {mac: cluster.epoch}
+    groups_set = tuple(entry for entry in epochs.items() if entry[0] in macs)
+    return replace(vm, status=replace(vm.status, groups_set=groups_set))
 
 
 class SetNicLink(Struct, frozen=True, kw_only=True, tag="set_nic_link"):

@@ -157,6 +157,31 @@ def test_groups_that_were_set_during_a_recovery_outrank_the_copy(
     run(story)
 
 
+def test_groups_that_were_set_for_one_nic_leave_another_in_its_quarantine() -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.call(NETWORKS.create, DB)
+        await bench.call(create_group, WEB)
+        nics = tuple(NicSpec(network=name, groups=("web",)) for name in ("lan", "db"))
+        await bench.create("web-1", nics=nics)
+        await bench.back_up()
+        await set_group(bench, QUARANTINE)
+        await bench.call(set_nic_groups, "web-1", "db", NicPatch(groups=(QUARANTINE.name,)))
+        await asyncio.sleep(5)
+        node = bench.node_of(bench.vm("web-1"))
+        node.crash_agent()
+        await bench.disaster.strike(bench.backup)
+        await asyncio.sleep(40)
+
+        await set_group(bench, SMTP)
+        node.start_agent()
+        await bench.disaster.until_recovered()
+
+        groups = [nic.groups for nic in bench.vm("web-1").spec.nics]
+        assert groups == [(SMTP.name,), (QUARANTINE.name,)]
+
+    run(story)
+
+
 def test_a_vm_that_a_late_node_reports_keeps_its_newer_group() -> None:
     async def story(bench: RecoveryBench) -> None:
         vm = await bench.create("web-1", nics=(NicSpec(network="lan"),))

@@ -224,7 +224,7 @@ VM = model.Vm(
             stage=StartStage.QUEUED, turn_since=AT, elapsed_in="b1", waits_since=AT, waits_in="b2"
         ),
         resume=RESUME,
-        groups_epoch=2,
+        groups_set=((PORT.mac, 2),),
         unrecorded_nics=restores.UnrecordedVm(id=VM_ID, tenant_name="acme", ports=(PORT,)),
         program=PROGRAM,
         earlier_sizes=(EarlierSize(generation=6, size=NEXT_SIZE, has_room=True),),
