@@ -155,9 +155,13 @@ class _RestorationBuilder:
         elif isinstance(record, Operation):
             self._take_operation(key, record)
         elif isinstance(record, Admission) and record.revoked_at is None:
-            # Nodes have renewed their certificates since; the next renewal creates the record
-            # again.
-            return
+            # Nodes have renewed their certificates since, so only the enrolment still counts. The
+            # next renewal records the serial numbers again.
+            if record.enrolment:
+                kept = replace(
+                    record, approved=True, key_sha256="", serials=(), expires_at=None, token=""
+                )
+                self._puts.append(Put(key, pack(kept)))
         elif isinstance(record, Cloud):
             # The original cluster may still be running, as in a drill, and has the same instances.
             self._puts.append(Put(key, pack(replace(record, read_only=True))))

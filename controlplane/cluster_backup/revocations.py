@@ -13,11 +13,13 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.cluster_backup.restoration import ACTION, UNDONE_AFTER
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.store import keys
 from shared.errors import RecordUnreadable
 from shared.model import Record
 from shared.parts.firewall import RULES_MAX, FirewallRule, parse_rule
 from shared.records.admission import Admission
+from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, Tenant, User
@@ -46,8 +48,9 @@ _OF_NODES = (*_REVOKED, "node.admitted", "node.waits_for_approval")
 _NO_CHANGES = ("session.", "login_link.", "backup.list_files", "backup.download_files")
 # An audit record has a long value only as the beginning of a text.
 _CUT = "its audit record is abridged"
-# The audit log has no serial numbers, so the old certificate cannot be told from the new one.
+# Until the upgrade to 0.8 is finalized, no number tells the old certificate from the new one.
 _JOINED_AGAIN = "it was revoked and has joined again: its old certificate may be valid again"
+_STILL_REVOKED = "it has joined again, but is revoked in the backup: enrol it again"
 _NODE_REMOVED = "it was removed: if it is listed, confirm it off and remove it again"
 _REMOVE_AGAIN = "it was removed: remove it again"
 _RULES_LOST = "it lacks newer rules: add them again"
@@ -170,18 +173,17 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             )
         if doubts:
             unclear.append(f"{name} ({'; '.join(sorted(doubts))})")
+    clusters = (record for _, record in _records(items, Cluster) if isinstance(record, Cluster))
+    is_finalized = all(cluster.schema_level >= REVIEW_LEVEL for cluster in clusters)
     for node, entries in nodes.items():
-        at = entries[-1].at
-        admission = Admission(id=node, address="", approved=False, created_at=at, revoked_at=at)
-        if entries[-1].action in _REVOKED:
-            key = keys.record_key(admission)
-            enrolment = unpack(result[key], Admission).enrolment if key in result else 0
-            result[key] = pack(replace(admission, enrolment=enrolment))
-            revoked.append(f"node {node}")
-            if entries[-1].action in _REMOVED:
-                unclear.append(f"node {node} ({_NODE_REMOVED})")
-        elif _has(entries, *_REVOKED):
-            unclear.append(f"node {node} ({_JOINED_AGAIN})")
+        key = keys.key_of(Admission, node)
+        known = unpack(result[key], Admission) if key in result else None
+        admission, doubt = _last_admission(node, known, entries, is_finalized=is_finalized)
+        if admission is not None:
+            result[key] = pack(admission)
+            revoked.append(f"{'' if admission.revoked_at else 'old certificates of '}node {node}")
+        if doubt:
+            unclear.append(f"node {node} ({doubt})")
     return Revocations(list(result.items()), tuple(revoked), tuple(unclear))
 
 
@@ -206,6 +208,27 @@ def _values(audited: Iterable[AuditRecord], field: str) -> list[tuple[object, ob
         for change in entry.changes
         if (change.object, change.field) == (entry.object, field)
     ]
+
+
+def _last_admission(
+    node: str, known: Admission | None, audited: Sequence[AuditRecord], *, is_finalized: bool
+) -> tuple[Admission | None, str]:
+    """Return the admission that replaces the backup's ``known`` one, if any, and a doubt."""
+    last, numbers = audited[-1], _values(audited, "enrolment") if is_finalized else []
+    number = next((after for _, after in numbers[-1:] if isinstance(after, int)), 0)
+    enrolment = number or (known.enrolment if known else 0)
+    admission = Admission(
+        id=node, address="", approved=False, created_at=last.at, enrolment=enrolment
+    )
+    if last.action in _REVOKED:
+        doubt = _NODE_REMOVED if last.action in _REMOVED else ""
+        return replace(admission, revoked_at=last.at), doubt
+    if known is not None and known.revoked_at is not None:
+        return replace(known, enrolment=enrolment), _STILL_REVOKED
+    if not number:
+        return None, _JOINED_AGAIN if _has(audited, *_REVOKED) else ""
+    addresses = [known.address if known else "", *(new for _, new in _values(audited, "address"))]
+    return replace(admission, approved=True, address=str(addresses[-1])), ""
 
 
 def _lower(role: Role, later: object) -> Role | None:

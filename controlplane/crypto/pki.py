@@ -229,9 +229,14 @@ def fingerprint(pem: bytes) -> str:
     return certificate.fingerprint(hashes.SHA256()).hex()
 
 
-def serial_of(pem: bytes) -> str:
-    """Return a certificate's serial number, in hex. Raises ValueError."""
-    return f"{x509.load_pem_x509_certificate(pem).serial_number:x}"
+def shown_serial(pem: bytes) -> str:
+    """Return a certificate's serial number in hex, then ``/`` and its enrolment if it has one.
+
+    Raises ValueError.
+    """
+    certificate = x509.load_pem_x509_certificate(pem)
+    enrolments = certificate.subject.get_attributes_for_oid(NameOID.SERIAL_NUMBER)
+    return "/".join((f"{certificate.serial_number:x}", *(str(it.value) for it in enrolments)))
 
 
 def end_of(pem: bytes) -> datetime:

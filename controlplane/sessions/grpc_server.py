@@ -15,7 +15,7 @@ from typing import Any, cast
 import grpc
 from msgspec import Struct
 
-from controlplane.crypto.pki import serial_of
+from controlplane.crypto.pki import shown_serial
 from controlplane.sessions.agent_sessions import GREETING_TIMEOUT_S, AgentSessions
 from controlplane.sessions.console_streams import ConsoleStreams
 from controlplane.sessions.image_streams import ImageStreams
@@ -57,7 +57,7 @@ STOP_GRACE_S = 1.0
 
 
 class Shown(Struct, frozen=True):
-    """The identity and the serial number of a verified certificate."""
+    """The identity and the ``shown_serial`` of a verified certificate."""
 
     identity: Identity
     serial: str
@@ -224,7 +224,7 @@ class AgentServer:
         if identity.role is not ProcessRole.AGENT or identity.cell != self._cell:
             raise Unauthenticated(f"{identity} is not an agent of cluster {self._cell}")
         (certificate,) = context.auth_context()["x509_pem_cert"]
-        return Shown(identity, serial_of(certificate))
+        return Shown(identity, shown_serial(certificate))
 
 
 def _trace_of(context: Any) -> str:

@@ -48,7 +48,8 @@ class Admission(Record, frozen=True, kw_only=True):
     hex: if the answer was lost, the node still has a valid one. A node that is not ``approved`` has
     none yet; one that is ``revoked`` needs a new join token to come back. ``key_sha256`` is of the
     key that it joined with. ``enrolment`` counts how often it has joined after a revocation. Its
-    certificates have that number, by which OVN tells them from the revoked ones.
+    certificates have that number, by which OVN and a restored cluster tell them from the revoked
+    ones.
     """
 
     address: str
@@ -61,6 +62,11 @@ class Admission(Record, frozen=True, kw_only=True):
     revoked_at: datetime | None = None
     reason: str = ""
     enrolment: int = 0
+
+    @property
+    def is_restored(self) -> bool:
+        """Whether a restore has left only the ``enrolment``, until the node's next renewal."""
+        return self.approved and not (self.serials or self.token or self.revoked_at)
 
 
 class Renewal(Struct, frozen=True, kw_only=True):

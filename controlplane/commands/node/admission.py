@@ -303,18 +303,26 @@ class RenewCertificate(Struct, frozen=True, kw_only=True, tag="renew_certificate
         admission = known or Admission(
             id=self.name, address=self.address, approved=True, created_at=transaction.now
         )
+        shown, enrolment = _serial_and_enrolment(self.shown)
+        # A restored record may be older than the certificate, whose number must not fall.
+        if enrolment > admission.enrolment and has_level(transaction, REVIEW_LEVEL):
+            admission = replace(admission, enrolment=enrolment)
         transaction.put(
-            replace(admission, serials=(self.shown, self.serial), expires_at=self.expires_at)
+            replace(admission, serials=(shown, self.serial), expires_at=self.expires_at)
         )
         return self.name
 
 
-def refusal_of(admission: Admission | None, serial: str) -> str | None:
+def refusal_of(admission: Admission | None, shown: str) -> str | None:
     """Return why a certificate no longer identifies its node; None when it does.
 
-    A node without an admission has a certificate of ``novacron init``.
+    ``shown`` is from ``pki.shown_serial``. A node without an admission has a certificate of
+    ``novacron init``, or has not renewed since a restore.
     """
-    if admission is None or serial in admission.serials:
+    if admission is None:
+        return None
+    serial, enrolment = _serial_and_enrolment(shown)
+    if serial in admission.serials or (admission.is_restored and enrolment >= admission.enrolment):
         return None
     if admission.revoked_at is not None:
         return (
@@ -326,6 +334,11 @@ def refusal_of(admission: Admission | None, serial: str) -> str | None:
         "machine has joined under its name; this one can join again with a new join token "
         "(novacron node join-token)"
     )
+
+
+def _serial_and_enrolment(shown: str) -> tuple[str, int]:
+    serial, _, enrolment = shown.partition("/")
+    return serial, int(enrolment or 0)
 
 
 def _next_enrolment(transaction: Transaction, known: Admission | None) -> int:

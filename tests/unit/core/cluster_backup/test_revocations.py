@@ -17,10 +17,11 @@ from controlplane.commands.identity.second_factor import (
     ConfirmSecondFactor,
     EndSecondFactor,
 )
-from controlplane.commands.node.admission import RevokeNode, refusal_of
+from controlplane.commands.node.admission import Enrol, MakeJoinToken, RevokeNode, refusal_of
 from controlplane.commands.node.lost_nodes import RemoveLostNode
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.transaction import Transaction
+from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.peers.commands.links import (
     ChangePeer,
     CreatePeerToken,
@@ -333,7 +334,7 @@ def test_a_refused_request_revokes_nothing() -> None:
     assert restored(BACKUP, [replace(deletion, refused="forbidden")]).revoked == ()
 
 
-def test_a_node_stays_revoked_unless_it_has_joined_again() -> None:
+def test_a_node_stays_revoked_or_is_named_if_it_has_joined_again_without_a_number() -> None:
     (revoked,) = audited((), RevokeNode(name=a_node("n1").name, reason="stolen", by=USER))
     (admission,) = records_of(restored((), [revoked])).values()
     assert isinstance(admission, Admission)
@@ -348,6 +349,54 @@ def test_a_node_stays_revoked_unless_it_has_joined_again() -> None:
     (doubt,) = again.unclear
     assert doubt.startswith(f"node {revoked.object} (it was revoked and has joined again")
     assert restored((), [joined]).unclear == restored((), [revoked, joined, revoked]).unclear == ()
+
+
+REVOKE = RevokeNode(name="n1", reason="stolen", by=USER)
+FIRST = Admission(id="n1", address="10.0.0.1", approved=True, serials=("a",), created_at=NOW)
+# As ``pki.shown_serial`` names them, by enrolment. The backup knows no serial but the first.
+CERTIFICATES = ("a", "b/1", "c/2")
+
+
+def rejoin(number: int) -> list[Any]:
+    token, keys = f"join-{number}", {"key_sha256": f"key-{number}", "serial": f"new-{number}"}
+    return [
+        REVOKE,
+        MakeJoinToken(id=token, sha256="", nodes=(), needs_approval=False, lifetime_s=9, by=USER),
+        Enrol(token_id=token, name="n1", address="10.0.0.2", expires_at=NOW, **keys),
+    ]
+
+
+@pytest.mark.parametrize(
+    ("backup", "commands", "valid", "enrolment", "remedy"),
+    [
+        ((), rejoin(1), ["b/1", "c/2"], 1, ""),
+        ((FIRST,), rejoin(1), ["b/1", "c/2"], 1, ""),
+        ((FIRST,), [*rejoin(1), *rejoin(2)], ["c/2"], 2, ""),
+        ((FIRST,), [*rejoin(1), REVOKE], [], 1, ""),
+        ((replace(FIRST, enrolment=1),), [], ["b/1", "c/2"], 1, ""),
+        ((replace(FIRST, serials=(), revoked_at=NOW),), rejoin(1)[1:], [], 1, "enrol it again"),
+    ],
+)
+def test_only_the_certificates_of_a_nodes_last_enrolment_are_valid_after_a_restore(
+    backup: tuple[Record, ...], commands: list[Any], valid: list[str], enrolment: int, remedy: str
+) -> None:
+    result = restored((a_cluster(), *backup), audited(backup, *commands))
+    puts = {put.key: put.value for put in made(list(result.items)).puts}
+    stored = puts.get(keys.record_key(FIRST))
+    admission = None if stored is None else unpack(stored, Admission)
+
+    assert [shown for shown in CERTIFICATES if not refusal_of(admission, shown)] == valid
+    assert admission is not None
+    assert (admission.enrolment, admission.key_sha256) == (enrolment, "")
+    assert [remedy in doubt for doubt in result.unclear] == [True] * bool(remedy)
+
+
+def test_a_backup_from_before_the_upgrade_gets_no_number_of_an_enrolment() -> None:
+    cluster = a_cluster(schema_level=REVIEW_LEVEL - 1)
+    result = restored((cluster,), audited((), *rejoin(1)))
+
+    assert records_of(result) == {cluster.id: cluster}
+    assert "its old certificate may be valid again" in result.unclear[0]
 
 
 def test_roles_that_the_audit_log_has_abridged_are_named() -> None:

@@ -68,6 +68,13 @@ def test_a_leaf_names_its_holder_and_where_it_is_reached() -> None:
     ]
 
 
+@pytest.mark.parametrize(("enrolment", "shown"), [(0, "1f"), (12, "1f/12")])
+def test_the_shown_serial_has_the_number_of_an_enrolment(enrolment: int, shown: str) -> None:
+    authority, key = pki.make_authority("k3f9q2", pki.new_key(), NOW), pki.new_key().public_key()
+    pem = pki.issue(authority, REPLICA, [], key, NOW, serial=0x1F, enrolment=enrolment)
+    assert pki.shown_serial(pem) == shown
+
+
 def test_a_qemu_is_reached_from_elsewhere_only() -> None:
     leaf = issued(["10.88.0.11"], Identity("k3f9q2", ProcessRole.QEMU, "n1"))
 

@@ -175,6 +175,29 @@ def test_revoked_node_is_refused_until_it_joins_with_a_new_token(world: CoreWorl
     assert refusal_of(admitted(world), "a1") is not None
 
 
+@pytest.mark.parametrize("restored", [None, 1, 2])
+def test_a_renewal_after_a_restore_keeps_the_number_of_the_shown_certificate(
+    world: CoreWorld, restored: int | None
+) -> None:
+    if restored is not None:
+        known = Admission(id="n1", address="", approved=True, created_at=UNTIL, enrolment=restored)
+        world.state.put(known, world.state.revision)
+        with pytest.raises(Unauthenticated, match="not the newest"):
+            renew(world, "old", "stolen", name="n1")
+    renew(world, "b1/2", "b2", name="n1")
+
+    admission = admitted(world, "n1")
+    assert admission.enrolment == 2
+    assert [not refusal_of(admission, it) for it in ("b1/2", "b2/2", "b0/2")] == [True, True, False]
+
+
+def test_an_approval_alone_makes_no_certificate_valid(world: CoreWorld) -> None:
+    made(world, needs_approval=True)
+    enrol(world)
+    world.apply(ApproveNode(name="n7", by=USER))
+    assert refusal_of(admitted(world), "any/1") is not None
+
+
 def test_a_node_of_init_is_revoked_too(world: CoreWorld) -> None:
     world.apply(RevokeNode(name="n1", reason="", by=USER))
     assert refusal_of(admitted(world, "n1"), "of init") is not None
