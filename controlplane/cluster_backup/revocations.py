@@ -57,7 +57,7 @@ _RULES_LOST = "it lacks newer rules: add them again"
 _RULES_WIDER = "it has the backup's rules in place of narrower ones: narrow them again"
 _PEER_RENEWED = "its credential was replaced: link it with a new token"
 _NO_PASSWORD = "the old password is deleted: set a new one if it is needed"
-_FACTOR_LOST = "the new second factor is lost: reset it, and set it up again"
+_FACTOR_LOST = "the second factor has changed and is deleted: set it up again"
 _DISABLED = "the user is disabled, or the directory's password alone would log in"
 
 
@@ -259,17 +259,19 @@ def _reduced_account(
 def _without_old_credentials(
     user: User, audited: Sequence[AuditRecord], directories: set[str], doubts: set[str]
 ) -> User:
-    """Return a user who cannot log in with a replaced password, or without a newer second factor.
+    """Return a user who cannot log in with a replaced password or second factor.
 
-    The audit log has no secrets, so the new ones cannot be restored.
+    The audit log has no secrets, so the new ones cannot be restored. The password alone must not
+    log in if the backup or the last audited change requires a factor.
     """
     begin, end = "user.begin_second_factor", "user.end_second_factor"
     of_factor = [entry.action for entry in audited if entry.action in (begin, end)]
-    lacks_factor = of_factor[-1:] == [begin]
+    lacks_factor = bool(of_factor) and (of_factor[-1] == begin or user.second_factor is not None)
     if user.password and (lacks_factor or _values(audited, "password")):
         user = replace(user, password="")
         doubts.add(_NO_PASSWORD)
     if lacks_factor:
+        user = replace(user, totp=None)
         doubts.add(_FACTOR_LOST)
         if any(login.provider in directories for login in user.logins):
             user = replace(user, disabled=True)

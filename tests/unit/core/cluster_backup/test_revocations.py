@@ -160,20 +160,26 @@ AT_SSO = {"logins": (ProviderLogin(provider=SSO.id, subject="ada"),)}
         ({}, NEW_FACTOR, {"password": ""}),
         ({}, NEW_FACTOR[:1], {}),
         ({}, [*NEW_FACTOR, END_FACTOR], {}),
-        ({"totp": OLD_FACTOR}, [END_FACTOR], {}),
-        ({"totp": OLD_FACTOR}, [END_FACTOR, *NEW_FACTOR], {"password": ""}),
+        ({"totp": OLD_FACTOR}, [END_FACTOR], {"password": "", "totp": None}),
+        ({"totp": OLD_FACTOR}, [END_FACTOR, *NEW_FACTOR], {"password": "", "totp": None}),
+        ({"totp": OLD_FACTOR}, [NEW_PASSWORD], {"password": ""}),
         (AT_SSO, NEW_FACTOR, {"password": ""}),
         (AT_LDAP | {"password": ""}, NEW_FACTOR, {"disabled": True}),
+        (
+            AT_LDAP | {"password": "", "totp": OLD_FACTOR},
+            [END_FACTOR],
+            {"disabled": True, "totp": None},
+        ),
     ],
 )
-def test_nobody_logs_in_with_a_replaced_password_or_without_a_newer_second_factor(
+def test_nobody_logs_in_with_a_replaced_password_or_factor_or_without_a_required_factor(
     has: dict[str, Any], commands: list[Any], changed: dict[str, Any]
 ) -> None:
     ada = replace(ADA, **{"password": "old"} | has)
     result = restored((ada, SSO, LDAP), audited((ada, SSO, LDAP), *commands))
 
     assert records_of(result)[ADA.id] == replace(ada, **changed)
-    assert len(result.revoked) == len(result.unclear) == len(changed)
+    assert len(result.revoked) == len(result.unclear) == bool(changed)
 
 
 GRANT = PeerGrant(tenants=("shop", "web"), cell="rome00", sha256="old")
