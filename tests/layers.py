@@ -288,6 +288,8 @@ LAYERS: dict[str, tuple[str, ...]] = {
         # The moves of a rebalancing end with it.
         "controlplane.commands.rebalance_journal",
         "controlplane.commands.sagas",
+        # A restore repeats the withdrawal of shares.
+        "controlplane.commands.shared_objects",
         # A restore writes no new field before an upgrade is finalized.
         "controlplane.commands.upgrade",
         # A VM from a backup is converted like one from a node's record copy.

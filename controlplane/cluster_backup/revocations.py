@@ -6,30 +6,37 @@ Access is only ever reduced: a right that was granted since the backup does not 
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import datetime
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.cluster_backup import withdrawals
+from controlplane.cluster_backup.lookups import (
+    ABRIDGED,
+    Items,
+    changes_of,
+    has_action,
+    lower_role,
+    records_in,
+)
 from controlplane.cluster_backup.restoration import ACTION, UNDONE_AFTER
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.store import keys
-from shared.errors import RecordUnreadable
 from shared.model import Record
 from shared.parts.firewall import RULES_MAX, FirewallRule, parse_rule
 from shared.records.admission import Admission
 from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.records.history_entries import AuditRecord
-from shared.records.identity import RANKS, Account, ApiKey, Role, ServiceAccount, Tenant, User
+from shared.records.identity import Account, ApiKey, ServiceAccount, Tenant, User
 from shared.records.network.security_groups import CHANGED_RULES, SecurityGroup
 from shared.records.peering.peers import Peer
 from shared.records.sign_on import IdentityProvider
 from shared.runtime.codec import pack, unpack
 from shared.runtime.ids import cell_of_id
 
-Items = Sequence[tuple[str, bytes]]
 _Access = ApiKey | User | ServiceAccount | IdentityProvider | Peer | SecurityGroup
 _ByObject = dict[str, list[AuditRecord]]
 
@@ -44,10 +51,9 @@ _KINDS: dict[type[Record], str] = {
 _REMOVED = ("node.removed", "node.remove_lost")
 _REVOKED = ("node.revoked", *_REMOVED)
 _OF_NODES = (*_REVOKED, "node.admitted", "node.waits_for_approval")
+_ACTIONS = (*_OF_NODES, *withdrawals.ACTIONS)
 # Logins and reads, which nobody repeats.
 _NO_CHANGES = ("session.", "login_link.", "backup.list_files", "backup.download_files")
-# An audit record has a long value only as the beginning of a text.
-_CUT = "its audit record is abridged"
 # Until the upgrade to 0.8 is finalized, no number tells the old certificate from the new one.
 _JOINED_AGAIN = "it was revoked and has joined again: its old certificate may be valid again"
 _STILL_REVOKED = "it has joined again, but is revoked in the backup: enrol it again"
@@ -84,7 +90,7 @@ class LaterChanges:
             self.actions[record.action] += 1
             if record.action == ACTION:
                 self._add_restore(record)
-            elif record.action in _OF_NODES or record.action.partition(".")[0] in _KINDS.values():
+            elif record.action in _ACTIONS or record.action.partition(".")[0] in _KINDS.values():
                 self._of_access.append(record)
 
     def _add_restore(self, restore: AuditRecord) -> None:
@@ -92,7 +98,7 @@ class LaterChanges:
         self._undone = {
             seq: undo for seq, undo in self._undone.items() if not seq <= restore.previous < undo
         }
-        for _, after in _values([restore], UNDONE_AFTER):
+        for _, after in changes_of([restore], UNDONE_AFTER):
             for record in self._of_access:
                 if isinstance(after, int) and record.seq > after:
                     self._undone.setdefault(record.seq, restore.seq)
@@ -133,13 +139,13 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
     by_id, nodes = later.in_effect()
     records = {
         key: record
-        for key, record in _records(items, *_KINDS)
+        for key, record in records_in(items, *_KINDS)
         # The hub sends its copies again.
         if isinstance(record, _Access) and not getattr(record, "hub_id", "")
     }
     tenants = {
         record.id: record.name
-        for _, record in _records(items, Tenant)
+        for _, record in records_in(items, Tenant)
         if isinstance(record, Tenant)
     }
     providers = (record for record in records.values() if isinstance(record, IdentityProvider))
@@ -156,7 +162,7 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             reduced = _reduced_peer(record, audited, doubts)
         elif isinstance(record, SecurityGroup):
             reduced = _reduced_group(record, audited, doubts)
-        elif _has(audited, f"{word}.delete"):
+        elif has_action(audited, f"{word}.delete"):
             del result[key]
             revoked.append(name)
             continue
@@ -173,7 +179,7 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             )
         if doubts:
             unclear.append(f"{name} ({'; '.join(sorted(doubts))})")
-    clusters = (record for _, record in _records(items, Cluster) if isinstance(record, Cluster))
+    clusters = (record for _, record in records_in(items, Cluster) if isinstance(record, Cluster))
     is_finalized = all(cluster.schema_level >= REVIEW_LEVEL for cluster in clusters)
     for node, entries in nodes.items():
         key = keys.key_of(Admission, node)
@@ -184,37 +190,23 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             revoked.append(f"{'' if admission.revoked_at else 'old certificates of '}node {node}")
         if doubt:
             unclear.append(f"node {node} ({doubt})")
+    for withdrawal in withdrawals.since_backup(items, by_id):
+        if withdrawal.record is not None:
+            result[keys.record_key(withdrawal.record)] = pack(withdrawal.record)
+        if withdrawal.deleted_key:
+            del result[withdrawal.deleted_key]
+        if withdrawal.record is not None or withdrawal.deleted_key:
+            revoked.append(withdrawal.name)
+        if withdrawal.doubt:
+            unclear.append(f"{withdrawal.name} ({withdrawal.doubt})")
     return Revocations(list(result.items()), tuple(revoked), tuple(unclear))
-
-
-def _records(items: Items, *kinds: type[Record]) -> Iterator[tuple[str, Record]]:
-    for key, value in items:
-        try:
-            if keys.holds_record(key) and keys.record_kind(key) in kinds:
-                yield key, unpack(value, keys.record_kind(key))
-        except RecordUnreadable:
-            continue  # The restore leaves it out, and says so.
-
-
-def _has(audited: Iterable[AuditRecord], *actions: str) -> bool:
-    return any(entry.action in actions for entry in audited)
-
-
-def _values(audited: Iterable[AuditRecord], field: str) -> list[tuple[object, object]]:
-    """Return a field of the audited object before and after each of its changes."""
-    return [
-        (change.before, change.after)
-        for entry in audited
-        for change in entry.changes
-        if (change.object, change.field) == (entry.object, field)
-    ]
 
 
 def _last_admission(
     node: str, known: Admission | None, audited: Sequence[AuditRecord], *, is_finalized: bool
 ) -> tuple[Admission | None, str]:
     """Return the admission that replaces the backup's ``known`` one, if any, and a doubt."""
-    last, numbers = audited[-1], _values(audited, "enrolment") if is_finalized else []
+    last, numbers = audited[-1], changes_of(audited, "enrolment") if is_finalized else []
     number = next((after for _, after in numbers[-1:] if isinstance(after, int)), 0)
     enrolment = number or (known.enrolment if known else 0)
     admission = Admission(
@@ -226,31 +218,29 @@ def _last_admission(
     if known is not None and known.revoked_at is not None:
         return replace(known, enrolment=enrolment), _STILL_REVOKED
     if not number:
-        return None, _JOINED_AGAIN if _has(audited, *_REVOKED) else ""
-    addresses = [known.address if known else "", *(new for _, new in _values(audited, "address"))]
+        return None, _JOINED_AGAIN if has_action(audited, *_REVOKED) else ""
+    addresses = [
+        known.address if known else "",
+        *(new for _, new in changes_of(audited, "address")),
+    ]
     return replace(admission, approved=True, address=str(addresses[-1])), ""
-
-
-def _lower(role: Role, later: object) -> Role | None:
-    """Return the lower of a role and its later value; None if there is no later one."""
-    return next((rank for rank in RANKS if rank in (role, later)), None) if later else None
 
 
 def _reduced_account(
     account: User | ServiceAccount, audited: Sequence[AuditRecord], doubts: set[str]
 ) -> User | ServiceAccount:
-    if (disabled := _values(audited, "disabled")) and disabled[-1][1]:
+    if (disabled := changes_of(audited, "disabled")) and disabled[-1][1]:
         account = replace(account, disabled=True)
-    for _, after in _values(audited, "roles")[-1:]:
+    for _, after in changes_of(audited, "roles")[-1:]:
         if not isinstance(after, dict):
-            doubts.add(_CUT)
+            doubts.add(ABRIDGED)
             continue
-        roles = {place: _lower(role, after.get(place)) for place, role in account.roles.items()}
+        roles = {place: lower_role(role, after.get(place)) for place, role in account.roles.items()}
         account = replace(account, roles={place: role for place, role in roles.items() if role})
     if isinstance(account, ServiceAccount):
-        removed = [before for before, _ in _values(audited, "trusts")]
+        removed = [before for before, _ in changes_of(audited, "trusts")]
         if any(isinstance(trusts, str) for trusts in removed):
-            doubts.add(_CUT)
+            doubts.add(ABRIDGED)
         kept = (trust for trust in account.trusts if trust.id not in str(removed))
         account = replace(account, trusts=tuple(kept))
     return account
@@ -267,7 +257,7 @@ def _without_old_credentials(
     begin, end = "user.begin_second_factor", "user.end_second_factor"
     of_factor = [entry.action for entry in audited if entry.action in (begin, end)]
     lacks_factor = bool(of_factor) and (of_factor[-1] == begin or user.second_factor is not None)
-    if user.password and (lacks_factor or _values(audited, "password")):
+    if user.password and (lacks_factor or changes_of(audited, "password")):
         user = replace(user, password="")
         doubts.add(_NO_PASSWORD)
     if lacks_factor:
@@ -284,19 +274,19 @@ def _reduced_peer(peer: Peer, audited: Sequence[AuditRecord], doubts: set[str]) 
 
     A removed one stays, as if it were unreachable: VMs of the backup may be held for it.
     """
-    grant, is_removed = peer.grant, _has(audited, "peer.delete")
+    grant, is_removed = peer.grant, has_action(audited, "peer.delete")
     if is_removed:
         doubts.add(_REMOVE_AGAIN)
     if grant is None:
         return peer
-    if is_removed or _values(audited, "grant.sha256"):
+    if is_removed or changes_of(audited, "grant.sha256"):
         doubts.add(_REMOVE_AGAIN if is_removed else _PEER_RENEWED)
         return replace(peer, grant=replace(grant, sha256=""))
-    for _, after in _values(audited, "grant.tenants")[-1:]:
+    for _, after in changes_of(audited, "grant.tenants")[-1:]:
         if isinstance(after, list):
             grant = replace(grant, tenants=tuple(kept for kept in grant.tenants if kept in after))
         else:
-            doubts.add(_CUT)
+            doubts.add(ABRIDGED)
     return replace(peer, grant=grant)
 
 
@@ -304,7 +294,7 @@ def _reduced_group(
     group: SecurityGroup, audited: Sequence[AuditRecord], doubts: set[str]
 ) -> SecurityGroup:
     """Return a group without its closed ports. A deleted one stays: the backup's NICs need it."""
-    if _has(audited, "security_group.delete"):
+    if has_action(audited, "security_group.delete"):
         doubts.add(_REMOVE_AGAIN)
     inbound = _reduced_rules(
         group.inbound, "inbound", RULES_MAX - len(group.outbound), audited, doubts
@@ -321,9 +311,9 @@ def _reduced_rules(
     doubts: set[str],
 ) -> tuple[FirewallRule, ...]:
     """Return what both a backup's rules and the last audited ones allow; more only with a doubt."""
-    later, changes = list(old), _values(audited, direction + CHANGED_RULES)
-    if len(changes) != len(_values(audited, direction)):
-        doubts.add(_CUT)  # Release 0.7 has made a change.
+    later, changes = list(old), changes_of(audited, direction + CHANGED_RULES)
+    if len(changes) != len(changes_of(audited, direction)):
+        doubts.add(ABRIDGED)  # Release 0.7 has made a change.
     for removed, added in changes:
         assert isinstance(removed, list), "the texts of rules"
         assert isinstance(added, list), "the texts of rules"
@@ -388,17 +378,19 @@ def _reduced_provider(
     provider: IdentityProvider, audited: Sequence[AuditRecord], doubts: set[str]
 ) -> IdentityProvider:
     later: dict[tuple[str, str], object] = {}
-    for before, after in _values(audited, "rules"):
+    for before, after in changes_of(audited, "rules"):
         for rules, is_granted in ((before, False), (after, True)):
             if not isinstance(rules, list):
-                doubts.add(_CUT)
+                doubts.add(ABRIDGED)
                 continue
             for rule in rules:
                 place = (provider.group_key(rule["group"]), rule["tenant"])
                 later[place] = rule["role"] if is_granted else None
     kept = []
     for old in provider.rules:
-        role = _lower(old.role, later.get((provider.group_key(old.group), old.tenant), old.role))
+        role = lower_role(
+            old.role, later.get((provider.group_key(old.group), old.tenant), old.role)
+        )
         if role is not None:
             kept.append(replace(old, role=role))
     return replace(provider, rules=tuple(kept))

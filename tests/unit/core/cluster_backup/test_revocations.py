@@ -20,8 +20,11 @@ from controlplane.commands.identity.second_factor import (
 from controlplane.commands.node.admission import Enrol, MakeJoinToken, RevokeNode, refusal_of
 from controlplane.commands.node.lost_nodes import RemoveLostNode
 from controlplane.commands.node.nodes import RemoveNode
+from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL
+from controlplane.features.federation.commands.cells import ChangeCell, RemoveCell
+from controlplane.features.federation.commands.membership import LeaveHub, SetCap
 from controlplane.features.peers.commands.links import (
     ChangePeer,
     CreatePeerToken,
@@ -42,20 +45,24 @@ from shared.parts.firewall import RULES_MAX, FirewallRule, parse_rule
 from shared.parts.node_power import as_off
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
+from shared.records.federation import MEMBERSHIP, Cell, CellState, Membership
 from shared.records.history_entries import AuditRecord
 from shared.records.identity import (
     ApiKey,
     ProviderLogin,
     Role,
     ServiceAccount,
+    Share,
     Tenant,
     Totp,
     Trust,
     User,
 )
 from shared.records.network.security_groups import CHANGED_RULES, SecurityGroup
+from shared.records.networks import Network
 from shared.records.peering.peers import Peer, PeerGrant, PeerToken
 from shared.records.sign_on import Directory, GroupRole, IdentityProvider
+from shared.records.templates import Template
 from shared.runtime.codec import pack, unpack
 from tests.worlds.core.restoration import EPOCH, history_of, made
 from tests.worlds.core.tables import NOW, a_cluster, a_node, world_of
@@ -335,6 +342,85 @@ def test_a_security_group_that_was_deleted_or_changed_by_release_0_7_stays_and_i
         assert doubt in result.unclear[0]
 
 
+A, B, NEWER, LONG = "tenant-a", "tenant-b", "tenant-c", "tenant-" + "d" * 200
+TENANTS = tuple(Tenant(id=it, name=it[:9], **TIMES) for it in (A, B, LONG, NEWER))
+SHARED: dict[str, Record] = {
+    "network": Network(id="network-1", name="lan", bridge="br0", **TIMES),
+    "template": Template(id="template-1", name="base", tenant=SHOP.id, labels={}, created_at=NOW),
+    "node": a_node("n1"),
+}
+Tenants = tuple[str, ...] | None
+
+
+@pytest.mark.parametrize(
+    ("kind", "old", "later", "expected", "doubt"),
+    [
+        ("network", (A, B), [(A,)], (A,), ""),
+        ("network", None, [(A, NEWER)], (A,), ""),
+        ("network", None, [()], (), ""),
+        ("network", (A,), [(B,)], (), ""),
+        ("network", (A,), [(), (A, B)], (A,), ""),
+        ("network", (A,), [None], (A,), ""),
+        ("network", None, [(A,), None], None, ""),
+        (
+            "network",
+            (A, B),
+            [(LONG,)],
+            (A, B),
+            "share of network lan (its audit record is abridged",
+        ),
+        ("template", (A,), [None], (), ""),
+        ("template", None, [(A,)], None, ""),
+        ("node", None, [(A,)], None, "share of node n1 (it was narrowed"),
+        ("node", (A,), [(A, B)], (A,), ""),
+        ("pool", (A, B), [(A,)], (A, B), "share of pool fast (it was narrowed"),
+    ],
+)
+def test_a_withdrawn_share_stays_withdrawn_unless_vms_may_need_it_to_start(
+    kind: str, old: Tenants, later: list[Tenants], expected: Tenants, doubt: str
+) -> None:
+    object_id = SHARED[kind].id if kind in SHARED else "pool.fast"
+    shares = () if old is None else (Share(id=object_id, tenants=old),)
+    backup = (*SHARED.values(), SHOP, *TENANTS[:-1], *shares)
+    commands = (SetShare(kind=kind, object_id=object_id, tenants=it, by=USER) for it in later)
+    result = restored(backup, audited((*backup, TENANTS[-1]), *commands))
+
+    share = dict(result.items).get(keys.key_of(Share, object_id))
+    assert (None if share is None else unpack(share, Share).tenants) == expected
+    assert len(result.revoked) == (old != expected)
+    assert [it.startswith(doubt) for it in result.unclear] == [True] * bool(doubt)
+
+
+HUB: dict[str, Any] = {"hub_cell_id": "hub000", "hub_name": "hub", "public": b"", "created_at": NOW}
+MEMBER = Membership(id=MEMBERSHIP, cell="cell-1", name="oslo", at_most=Role.OPERATOR, **HUB)
+OSLO = Cell(id="cell-1", name="oslo", cell_id="oslo00", state=CellState.JOINED, **TIMES)
+
+
+def cap(value: Role) -> SetCap:
+    return SetCap(at_most=value, by=USER)
+
+
+@pytest.mark.parametrize(
+    ("record", "commands", "expected"),
+    [
+        (MEMBER, [cap(Role.VIEWER)], replace(MEMBER, at_most=Role.VIEWER)),
+        (MEMBER, [cap(Role.VIEWER), cap(Role.CLUSTER_ADMIN)], MEMBER),
+        (MEMBER, [LeaveHub(by=USER)], replace(MEMBER, leaving=True)),
+        (OSLO, [RemoveCell(cell_id=OSLO.id, by=USER)], None),
+        (OSLO, [RemoveCell(cell_id=OSLO.id, at_once=True, by=USER)], None),
+        (OSLO, [ChangeCell(cell_id=OSLO.id, name="bergen", by=USER)], OSLO),
+    ],
+)
+def test_a_cells_cap_stays_lowered_and_its_membership_ended(
+    record: Record, commands: list[Any], expected: Record | None
+) -> None:
+    result = restored((a_cluster(), record), audited((record,), *commands))
+
+    assert records_of(result).get(record.id) == expected
+    assert len(result.revoked) == (record != expected)
+    assert ["cell leave" in it for it in result.unclear] == [True] * (expected is None)
+
+
 def test_a_refused_request_revokes_nothing() -> None:
     (deletion,) = audited(BACKUP, DeleteApiKey(key_id=KEY.id, by=USER))
     assert restored(BACKUP, [replace(deletion, refused="forbidden")]).revoked == ()
@@ -364,11 +450,12 @@ CERTIFICATES = ("a", "b/1", "c/2")
 
 
 def rejoin(number: int) -> list[Any]:
-    token, keys = f"join-{number}", {"key_sha256": f"key-{number}", "serial": f"new-{number}"}
+    token = f"join-{number}"
+    issued: dict[str, Any] = {"key_sha256": f"key-{number}", "serial": f"new-{number}"}
     return [
         REVOKE,
         MakeJoinToken(id=token, sha256="", nodes=(), needs_approval=False, lifetime_s=9, by=USER),
-        Enrol(token_id=token, name="n1", address="10.0.0.2", expires_at=NOW, **keys),
+        Enrol(token_id=token, name="n1", address="10.0.0.2", expires_at=NOW, **issued),
     ]
 
 
