@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from shared.parts.hardware import DiskBus, NicModel
+from shared.parts.live.changes import Link
 from shared.parts.spec_parts import Firmware
 from shared.text.open_enum import OpenEnum
 
@@ -19,6 +20,8 @@ BARE_DISK = "disk"
 KEY_SEPARATOR = "//"
 # Codes of obstacles that only endanger a rollback. A user may accept them.
 START_RISKS = ("cannot_start", "may_not_start")
+# Begins the loss that a vault reports for each disconnected NIC: 0.7 does not know its ``link``.
+LINK_LOSS = "the disconnected state of NIC"
 
 
 class OldPower(OpenEnum):
@@ -70,7 +73,8 @@ class FoundNic(Struct, frozen=True, kw_only=True, gc=False):
     """``card`` is its model in the words of that product; ``model`` is our nearest one.
 
     ``network`` is its bridge or port group, with a VLAN as in vmbr0.20. ``guest_name`` is what
-    Linux calls it there, if its place tells; with ``slot`` it has that name here, too.
+    Linux calls it there, if its place tells; with ``slot`` it has that name here, too. ``link``
+    is the state that it would have there at the VM's next start.
     """
 
     card: str = ""
@@ -79,6 +83,7 @@ class FoundNic(Struct, frozen=True, kw_only=True, gc=False):
     mac: str = ""
     slot: int | None = None
     guest_name: str = ""
+    link: Link = "up"
 
 
 class Loss(Struct, frozen=True, kw_only=True, gc=False):

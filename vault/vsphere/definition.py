@@ -132,7 +132,7 @@ def _add_device(draft: Draft, device: Any, inventory: Inventory) -> None:
             card, _network(device.backing, inventory), device.macAddress or "", slot, name
         )
         is_down = device.connectable is not None and not device.connectable.startConnected
-        draft.lose(losses.LINK_DOWN.of(label), is_down)
+        draft.disconnect_nic(label, is_down)
     elif isinstance(device.backing, _device.VirtualCdrom.IsoBackingInfo):
         draft.lose(losses.CD.of(device.backing.fileName))
     for kind, loss in _LOST_DEVICES:

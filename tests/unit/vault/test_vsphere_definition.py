@@ -82,3 +82,11 @@ def test_disks_are_ordered_by_bus_and_unit_not_by_their_keys():
     second = _device.VirtualDisk(key=1999, controllerKey=1000, unitNumber=10, capacityInKB=1024)
     second.backing = FLAT(fileName="[ds [1]] web/web_1.vmdk")
     assert [disk["ref"] for disk in described(more=[second]).vm["disks"]] == ["scsi0:0", "scsi0:10"]
+
+
+@pytest.mark.parametrize(("connects", "link"), [(True, "up"), (False, "down")])
+def test_nic_has_the_link_state_of_its_next_start(connects, link):
+    nic = _device.VirtualVmxnet3(key=4000)
+    nic.backing = _device.VirtualEthernetCard.NetworkBackingInfo(deviceName="VM Network")
+    nic.connectable = _device.VirtualDevice.ConnectInfo(startConnected=connects)
+    assert [found["link"] for found in described(more=[nic]).vm["nics"]] == [link]

@@ -190,8 +190,14 @@ class Draft:
         if slot is not None and not 1 <= slot <= _SLOT_MAX:
             slot = None
         nic = {"card": card, "model": model or "e1000", "network": network, "slot": slot}
-        nic.update(mac=":".join(re.findall("..", digits)), guest_name=guest_name)
+        nic.update(mac=":".join(re.findall("..", digits)), guest_name=guest_name, link="up")
         self._nics.append(nic)
+
+    def disconnect_nic(self, label: object, applies: object) -> None:
+        """Mark the last NIC as down. A control plane that preserves the state drops the loss."""
+        if applies:
+            self._nics[-1]["link"] = "down"
+            self.lose(losses.LINK_DOWN.of(label))
 
     def _lose_devices(self) -> None:
         first = self._disks[0] if self._disks else {}

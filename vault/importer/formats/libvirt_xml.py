@@ -247,7 +247,7 @@ def _add_nics(draft: Draft, domain: Element) -> None:
         card = attribute(nic, "model", "type") or "rtl8139"
         draft.add_nic(card, network, mac, *_slot_and_name(nic, buses))
         draft.lose(losses.TRUNK.of(mac), is_trunk)
-        draft.lose(losses.LINK_DOWN.of(mac), attribute(nic, "link", "state") == "down")
+        draft.disconnect_nic(mac, attribute(nic, "link", "state") == "down")
         mtu = attribute(nic, "mtu", "size")
         draft.lose(losses.MTU.of(f"{mac} ({mtu})"), mtu not in ("", "1500"))
         draft.lose(losses.QUEUES.of(mac), attribute(nic, "driver", "queues"))

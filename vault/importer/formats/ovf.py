@@ -359,16 +359,17 @@ def _add_nics(draft: Draft, system: Element, items: Sequence[Element]) -> None:
         card, mac = child_text(item, "ResourceSubType") or "E1000", child_text(item, "Address")
         slot, name = vmware.slot_and_name(_settings(item).get("slotinfo.pcislotnumber", ""))
         network = child_text(item, "Connection")
+        is_unplugged = child_text(item, "AutomaticAllocation") == "false"
         if index < len(adapters):
             adapter = adapters[index]
+            is_unplugged |= adapter.get("cable") == "false"
             # VirtualBox's Connection has only the kind of network, such as Internal.
             network = "/".join(filter(None, (network, attribute(adapter, "*[@name]", "name"))))
             card, mac = adapter.get("type", card), adapter.get("MACAddress", mac)
             position = number(adapter.get("slot"))
             name = f"enp0s{_VIRTUALBOX_SLOTS[position]}" if position < 8 else ""
         draft.add_nic(card, network, mac, slot, name)
-        is_unplugged = child_text(item, "AutomaticAllocation") == "false"
-        draft.lose(losses.LINK_DOWN.of(index + 1), is_unplugged)
+        draft.disconnect_nic(index + 1, is_unplugged)
 
 
 def _add_losses(draft: Draft, system: Element, items: Sequence[Element]) -> None:

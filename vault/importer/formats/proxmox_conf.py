@@ -255,7 +255,7 @@ def _add_nics(draft: Draft, settings: Settings) -> None:
         draft.add_nic(card, network, nic.get(card) or nic.get("macaddr", ""), slot, guest_name)
         draft.lose(losses.FIREWALL, _is_on(nic.get("firewall")))
         draft.lose(losses.RATE_LIMITS, "rate" in nic)
-        draft.lose(losses.LINK_DOWN.of(name), _is_on(nic.get("link_down")))
+        draft.disconnect_nic(name, _is_on(nic.get("link_down")))
         draft.lose(losses.TRUNK.of(name), trunk)
         mtu = "that of its bridge" if nic.get("mtu") == "1" else nic.get("mtu", "1500")
         draft.lose(losses.MTU.of(f"{name} ({mtu})"), mtu != "1500")

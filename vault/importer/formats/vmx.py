@@ -152,7 +152,7 @@ def _add_nics(draft: Draft, settings: Settings) -> None:
         slot, guest_name = vmware.slot_and_name(nic.get("pcislotnumber", ""))
         card = nic.get("virtualdev", "vlance")
         draft.add_nic(card, _network(nic), macs[0] or macs[1], slot, guest_name)
-        draft.lose(losses.LINK_DOWN.of(name), nic.get("startconnected", "").lower() == "false")
+        draft.disconnect_nic(name, nic.get("startconnected", "").lower() == "false")
 
 
 def _network(nic: Settings) -> str:

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.shared_objects import usable
-from controlplane.commands.upgrade import TOPOLOGY_LEVEL, has_level
+from controlplane.commands.upgrade import REVIEW_LEVEL, TOPOLOGY_LEVEL, has_level
 from controlplane.features.imports.commands.status import holder_of_uuid
 from controlplane.features.imports.schemas import PartView
 from controlplane.features.imports.services.firmware import TPM_NOTE, FirmwarePlan, plan_firmware
@@ -24,7 +24,7 @@ from controlplane.services.spec.vm_copies import NO_FAULTS
 from controlplane.state.cluster_state import ClusterState
 from shared.errors import FieldError
 from shared.firmware.boot_entries import KNOWN_LOADERS
-from shared.messages.source_vms import BARE_DISK, FoundNic, FoundVm, Loss
+from shared.messages.source_vms import BARE_DISK, LINK_LOSS, FoundNic, FoundVm, Loss
 from shared.model import NICS_MAX, BootSpec, DiskSpec, NicSpec, VmSpec
 from shared.parts.hardware import DiskBus, HardwareSpec, NicModel
 from shared.parts.import_sources import DiskToCopy
@@ -135,7 +135,7 @@ def translate(state: ClusterState, found: FoundVm, options: ImportOptions) -> Tr
         networks=draft.networks,
         notes=(*_notes(found, options.choices), *(TPM_NOTE,) * firmware.tpm),
         parts=tuple(_parts(found, blueprint, draft.unmapped)),
-        losses=(*found.losses, *draft.losses, *firmware.losses),
+        losses=(*_source_losses(found, spec), *draft.losses, *firmware.losses),
         faults=tuple(dict.fromkeys(faults)),
     )
 
@@ -297,7 +297,11 @@ class _Draft:
             self.networks[nic.network] = name
         address = self._address_in(name or "")
         return NicSpec(
-            network=name or _NO_NETWORK, mac=nic.mac or None, address=address, slot=nic.slot
+            network=name or _NO_NETWORK,
+            mac=nic.mac or None,
+            address=address,
+            slot=nic.slot,
+            link=nic.link if has_level(self._state, REVIEW_LEVEL) else "up",
         )
 
     def _added_nics(self) -> tuple[NicSpec, ...]:
@@ -335,6 +339,16 @@ class _Draft:
             )
             self.losses.append(Loss(what=f"its address in {network.name}", means=means))
         return address
+
+
+def _source_losses(found: FoundVm, spec: VmSpec) -> Iterator[Loss]:
+    """Yield the losses that the vault reports, except link states that the spec preserves."""
+    for loss in found.losses:
+        # A vault of 0.7 reports only the loss, and every link as up.
+        if not loss.what.startswith(LINK_LOSS) or all(nic.link == "up" for nic in found.nics):
+            yield loss
+        elif all(nic.link == "up" for nic in spec.nics):
+            yield replace(loss, means=f"{loss.means}: {_FINALIZE}")
 
 
 def _notes(found: FoundVm, choices: Choices) -> Iterator[str]:
@@ -411,12 +425,12 @@ def _parts(found: FoundVm, blueprint: Blueprint, unmapped: tuple[int, ...]) -> I
     cards = (*found.nics, *(FoundNic(),) * (len(spec.nics) - len(found.nics)))
     for number, (card, nic, name) in enumerate(zip(cards, spec.nics, names, strict=True)):
         network = "no network yet" if number in unmapped else nic.network
-        groups = (f"group {group}" for group in nic.groups)
+        details = (*(f"group {group}" for group in nic.groups), "link down" * (nic.link == "down"))
         yield PartView(
             part=f"NIC {number + 1}",
             was=_listed(card.card, card.network, card.mac, card.guest_name),
             becomes=_listed(
-                hardware.nic_model, network, nic.mac or "a new MAC", name, nic.address, *groups
+                hardware.nic_model, network, nic.mac or "a new MAC", name, nic.address, *details
             ),
         )
 

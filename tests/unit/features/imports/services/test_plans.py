@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.commands.upgrade import STORAGE_LEVEL
-from shared.messages.source_vms import BARE_DISK, FoundDisk, FoundVm
+from controlplane.commands.upgrade import REVIEW_LEVEL, STORAGE_LEVEL
+from shared.messages.source_vms import BARE_DISK, LINK_LOSS, FoundDisk, FoundVm, Loss
 from shared.parts.hardware import DiskBus
+from shared.parts.live.changes import Link
 from shared.parts.spec_parts import Firmware
 from shared.records.imports import Import
 from shared.text.units import GIB
@@ -119,6 +120,34 @@ async def test_topology_and_boot_order_are_losses_until_the_upgrade_is_finalized
         None,
     )
     assert ["finalize-upgrade" in loss["means"] for loss in before["losses"]] == [True, True]
+
+
+@pytest.mark.parametrize(
+    ("level", "reported", "link", "warnings"),
+    [
+        (REVIEW_LEVEL, "down", "down", []),
+        (REVIEW_LEVEL - 1, "down", "up", ["connected: finalize the upgrade before the start"]),
+        (REVIEW_LEVEL, "up", "up", ["connected"]),
+    ],
+    ids=["finalized", "not finalized", "older vault"],
+)
+async def test_disconnected_nic_stays_down_or_is_a_loss(
+    level: int, reported: Link, link: Link, warnings: list[str]
+) -> None:
+    world = ImportWorld()
+    set_level(world, level)
+    nics = (NIC, replace(NIC, mac="", slot=19, guest_name="", link=reported))
+    loss = Loss(what=f"{LINK_LOSS} net1", means="connected")
+    world.old.found = replace(FOUND, nics=nics, losses=(loss,))
+
+    planned = await plan(world)
+    await world.copy()
+    await world.ask_api("POST", START, {})
+
+    (vm,) = world.state.vms.values()
+    assert [nic.link for nic in vm.record.spec.nics] == ["up", link]
+    assert [loss["means"].partition(" (")[0] for loss in planned["losses"]] == warnings
+    assert ("link down" in planned["parts"][-1]["becomes"]) == (link == "down")
 
 
 async def test_plan_says_what_a_partition_table_has_decided() -> None:

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 
 from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.messages.source_vms import LINK_LOSS
 from shared.parts.hardware import DiskBus, NicModel
 from shared.parts.spec_parts import Firmware
 from shared.text.units import GIB
@@ -135,6 +136,33 @@ def test_ova_of_virtualbox_is_described(tar_format: int, root: Path, raw: Path) 
     assert [(n.model, n.mac) for n in vm.nics] == [(NicModel.E1000, "08:00:27:ab:12:cd")]
     assert lost(described)[1:] == ["its sound card", DISK_IDS.what, "the name of NIC enp0s3"]
     assert_reads_as(described.images["vmdisk1"], raw)
+
+
+@pytest.mark.parametrize(
+    ("name", "text", "before", "setting"),
+    [
+        ("web.xml", libvirt_text(""), "</interface>", "<link state='down'/>"),
+        ("100.conf", proxmox_text(), ",bridge=", ",link_down=1"),
+        ("web.vmx", vmx_text(), "ethernet0.present", 'ethernet0.startConnected = "FALSE"\n'),
+        ("web.ovf", virtualbox_ovf(), 'MACAddress="080027AB12CD"', 'cable="false" '),
+        (
+            "web.ovf",
+            vmware_ovf(),
+            "<rasd:Connection>",
+            "<rasd:AutomaticAllocation>false</rasd:AutomaticAllocation>",
+        ),
+    ],
+    ids=["libvirt", "Proxmox", "VMX", "VirtualBox", "OVF"],
+)
+def test_disconnected_nic_is_down_and_a_loss_for_older_control_planes(
+    name: str, text: str, before: str, setting: str, root: Path
+) -> None:
+    for link, definition in (("up", text), ("down", text.replace(before, setting + before))):
+        (root / name).write_text(definition)
+        vm = found_vm(only(root))
+
+        assert [nic.link for nic in vm.nics] == [link]
+        assert any(loss.what.startswith(LINK_LOSS) for loss in vm.losses) == (link == "down")
 
 
 @pytest.mark.long
