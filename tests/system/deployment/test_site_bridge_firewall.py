@@ -103,6 +103,8 @@ def test_flush_guard_restores_anti_spoofing_on_a_node_without_a_firewall() -> No
         "nft flush ruleset",
         "nft 'flush ruleset; add table inet novacron_flush_guard'",
         f"systemctl stop {guard} && nft flush ruleset && systemctl start {guard}",
+        "ebtables -t nat -F",
+        "ebtables -t nat -F && ebtables -t nat -X",
     )
     with FullLab(1) as lab:
         (node,) = lab.nodes
@@ -118,7 +120,7 @@ def test_flush_guard_restores_anti_spoofing_on_a_node_without_a_firewall() -> No
         wait_until(lambda: has("novacron_flush_guard"), "the guard's table")
         for flush in flushes:
             node.run(flush)
-            wait_until(lambda: has("chain libvirt-I-port"), f"the rules after {flush}", limit_s=60)
+            wait_until(lambda: has("jump libvirt-I-port"), f"the rules after {flush}", limit_s=60)
             # Waits until libvirt has finished.
             node.run("virsh nwfilter-binding-delete port")
             node.run("virsh nwfilter-binding-create /root/binding.xml")
