@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import json
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -20,6 +22,7 @@ from shared.providers.accounts import (
     nic_error,
 )
 from shared.providers.settings import CloudSettings
+from tests.source_tree import ROOT
 
 ID, SECRET = "AKIAIOSFODNN7EXAMPLE", "0123/secret+K7MDENG"
 CSV = f"\ufeffAccess key ID,Secret access key\r\n{ID},{SECRET}\r\n"
@@ -146,3 +149,21 @@ def test_missing_boto3_is_explained(monkeypatch: pytest.MonkeyPatch) -> None:
     answer = worker.answer(Call("identify", raw(()), 1))
     assert answer.error == CloudNotAsked.code
     assert b"install the extra `aws`" in bytes(answer.value)
+
+
+def test_iam_policies_tag_existing_resources_only_where_the_manual_warns() -> None:
+    page = (ROOT / "docs" / "cloud-credentials.md").read_text()
+    policies = [json.loads(text) for text in re.findall("```json(.*?)```", page, re.DOTALL)]
+    retagging = {
+        statement["Sid"]: (statement["Resource"], condition.get("ForAllValues:StringEquals"))
+        for policy in policies
+        for statement in policy["Statement"]
+        if "ec2:CreateTags" in statement["Action"]
+        if "ec2:CreateAction" not in (condition := statement["Condition"]).get("StringEquals", {})
+    }
+
+    assert retagging == {
+        "Adopt": ("arn:aws:ec2:*:*:instance/*", {"aws:TagKeys": ["novacron"]}),
+        "MarkImported": ("arn:aws:ec2:*:*:instance/*", {"aws:TagKeys": ["novacron-import"]}),
+        "TagUploads": ("arn:aws:ec2:*::snapshot/*", {"aws:TagKeys": ["novacron"]}),
+    }
