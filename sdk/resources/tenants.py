@@ -224,14 +224,15 @@ class TenantsResource(Resource):
         kms: str | UnsetType | None = UNSET,
         kms_ca: str | UnsetType | None = UNSET,
         token: str | UnsetType | None = UNSET,
+        without_backup: bool | UnsetType = UNSET,
         **options: Unpack[WriteOptions],
     ) -> TenantKeyView:
         """Create a tenant's key, with which all its new disks are encrypted.
 
         ``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's
-        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change,
-        a field that is left out keeps its value, and the key is wrapped again with the transit
-        key's latest version.
+        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. The tenant
+        can create no disks until a backup of the control plane has the key, unless
+        ``without_backup`` is set.
 
         ``POST /api/v1/tenants/{tenant}/key``
         """
@@ -239,7 +240,7 @@ class TenantsResource(Resource):
             "POST",
             f"/api/v1/tenants/{segment(tenant)}/key",
             None,
-            {"kms": kms, "kms_ca": kms_ca, "token": token},
+            {"kms": kms, "kms_ca": kms_ca, "token": token, "without_backup": without_backup},
             **options,
         ).decode(TenantKeyView)
 
@@ -250,13 +251,14 @@ class TenantsResource(Resource):
         kms: str | UnsetType | None = UNSET,
         kms_ca: str | UnsetType | None = UNSET,
         token: str | UnsetType | None = UNSET,
+        without_backup: bool | UnsetType = UNSET,
     ) -> PlanView:
         """Return what ``create_key`` would do, and change nothing.
 
         ``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's
-        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change,
-        a field that is left out keeps its value, and the key is wrapped again with the transit
-        key's latest version.
+        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. The tenant
+        can create no disks until a backup of the control plane has the key, unless
+        ``without_backup`` is set.
 
         ``POST /api/v1/tenants/{tenant}/key``
         """
@@ -264,7 +266,7 @@ class TenantsResource(Resource):
             "POST",
             f"/api/v1/tenants/{segment(tenant)}/key",
             {"dry_run": True},
-            {"kms": kms, "kms_ca": kms_ca, "token": token},
+            {"kms": kms, "kms_ca": kms_ca, "token": token, "without_backup": without_backup},
         ).decode(PlanView)
 
     def update_key(
@@ -279,9 +281,9 @@ class TenantsResource(Resource):
         """Change the key server or token of a tenant's key, or wrap the key again.
 
         ``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's
-        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change,
-        a field that is left out keeps its value, and the key is wrapped again with the transit
-        key's latest version.
+        key. It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. A field that
+        is left out keeps its value, and the key is wrapped again with the transit key's latest
+        version.
 
         ``PATCH /api/v1/tenants/{tenant}/key``
         """

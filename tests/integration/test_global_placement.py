@@ -52,7 +52,7 @@ async def test_cell_without_the_tenants_key_is_passed_over() -> None:
         await done(lab.hub.api, "PATCH", "/cells/rome", {"labels": {"region": "eu"}})
         await done(lab.hub.api, "POST", "/tenants", {"name": "web"})
         await done(lab.hub.api, "PATCH", "/tenants/web", {"cells": ["rome"]})
-        await done(lab.hub.api, "POST", "/tenants/web/key", {})
+        await done(lab.hub.api, "POST", "/tenants/web/key", {"without_backup": True})
         token = await lab.user("ada", "*")
         rome = await lab.client(token, "rome")
         await has_status(rome, "/tenants/web", 200)
@@ -60,6 +60,6 @@ async def test_cell_without_the_tenants_key_is_passed_over() -> None:
 
         ran = await novacron(lab.hub, *create, token=token)
         assert "rome: its disks would be in clear" in ran.errors
-        await done(lab.cells["rome"].api, "POST", "/tenants/web/key", {})
+        await done(lab.cells["rome"].api, "POST", "/tenants/web/key", {"without_backup": True})
         ran = await novacron(lab.hub, *create, token=token)
         assert ran.code == Exit.OK, ran.errors

@@ -183,7 +183,7 @@ def test_encrypted_disks_in_every_operation(cluster: Cluster) -> None:
             "db", M2, f"--image {IMAGE} --disk root=1 --disk data=1@shared"
         )
         expected = guest.write(0)
-        cluster.api.client.post(path_of("tenants", "default", "key"), {})
+        cluster.api.client.post(path_of("tenants", "default", "key"), {"without_backup": True})
         succeeded(cluster.api.wait(cluster.api.act("db", "encrypt", {}), 1800))
         check("db", expected)
         for number in range(2):

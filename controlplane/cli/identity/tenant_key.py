@@ -64,6 +64,11 @@ def key() -> None:
 @key.command()
 @_tenant_argument
 @_server_options
+@click.option(
+    "--without-backup",
+    is_flag=True,
+    help="Allow disks before a backup of the control plane has the key. They are lost with it.",
+)
 @dry_run_option
 @output_option
 @pass_invocation
@@ -73,14 +78,17 @@ def create(
     kms: str | None,
     token_file: str | None,
     kms_ca: Path | None,
+    without_backup: bool,
     dry_run: bool,
     form: str | None,
 ) -> None:
     """Create a tenant's key. All its new disks and volumes are then encrypted.
 
+    The tenant can create none until a backup of the control plane has the key.
     `novacron vm encrypt` converts existing disks. A key is never replaced.
     """
-    output, body = invocation.output(form), _server_settings(kms, token_file, kms_ca)
+    output = invocation.output(form)
+    body = {**_server_settings(kms, token_file, kms_ca), "without_backup": without_backup}
     query = DRY_RUN if dry_run else ()
     answer = _send(invocation, name, lambda client, path: client.post(path, body, query))
     if dry_run and output.form is Format.TABLE:
@@ -91,9 +99,12 @@ def create(
     elif not dry_run and (view := _for_table(output, answer)):
         output.line(f"{view.tenant_name} has the key {view.id}: its new disks are encrypted")
         if not view.backed_up:
+            effect = (
+                "they are lost with the control plane" if without_backup else "it can create none"
+            )
             output.line(
-                "they are lost with the control plane until a backup has this key: check that "
-                f"with novacron tenant key show {name}"
+                f"{effect} until a backup has this key: check that with novacron tenant key show "
+                f"{name}"
             )
         if view.in_clear_total:
             output.line(f"existing data is still in clear: novacron tenant key show {name}")

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import timedelta
+from datetime import datetime, timedelta
 from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
@@ -41,7 +41,25 @@ def key_for_new_disk(transaction: Transaction, tenant: str) -> str:
             "the tenant's key is scheduled for destruction, so no disk can be created: cancel "
             "that first (novacron tenant key restore)"
         )
+    if key is not None and awaits_backup(transaction.cluster(), key, transaction.now):
+        raise StateConflict(
+            "no backup of the control plane has the tenant's key yet, and a disk would be lost "
+            "with the key: wait for the backup plan's, or have an administrator run novacron "
+            "cluster backup FILE"
+        )
     return "" if key is None else key.id
+
+
+def awaits_backup(cluster: Cluster | None, key: TenantKey, now: datetime) -> bool:
+    """Return whether new disks wait for the first backup of the control plane that has their key.
+
+    A creation in the future is from a wrong clock, and no backup could follow it.
+    """
+    if cluster is None or key.without_backup or now < key.created_at:
+        return False
+    # A backup has the date of its predecessor, not its own.
+    backups = (cluster.backed_up_at, cluster.restored and cluster.restored.backup_at)
+    return not any(at and at > key.created_at for at in backups)
 
 
 def new_disk_state(transaction: Transaction, tenant: str, disks: Iterable[DiskSpec]) -> DiskState:

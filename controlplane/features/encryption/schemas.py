@@ -13,13 +13,23 @@ from shared.records.encryption.tenant_keys import ServerState
 class KeyRequest(Struct, frozen=True, kw_only=True):
     """``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's key.
 
-    It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. In a change, a field that
-    is left out keeps its value, and the key is wrapped again with the transit key's latest version.
+    It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. A field that is left
+    out keeps its value, and the key is wrapped again with the transit key's latest version.
     """
 
     kms: Annotated[str, Meta(max_length=1000)] | None = None
     kms_ca: Annotated[str, Meta(max_length=16_384)] | None = None
     token: Annotated[str, Meta(max_length=4096)] | None = None
+
+
+class NewKey(KeyRequest, frozen=True, kw_only=True):
+    """``kms`` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's key.
+
+    It needs a ``token``. ``kms_ca`` is the CA of its certificate, as PEM. The tenant can create no
+    disks until a backup of the control plane has the key, unless ``without_backup`` is set.
+    """
+
+    without_backup: bool = False
 
 
 class KeyServerView(Struct, frozen=True, kw_only=True):

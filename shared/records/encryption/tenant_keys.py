@@ -54,7 +54,7 @@ class TenantKey(Record, frozen=True, kw_only=True, gc=False):
     ``version`` rises whenever the passphrase is stored in another way, at ``updated_at``.
     ``was_local``: earlier backups of the control plane may have the passphrase itself. ``sent_to``
     are the latest URLs that have got it. A destroyed key keeps its record without the secret, so
-    that no node can bring it back.
+    that no node can bring it back. ``without_backup``: disks may use it before a backup has it.
     """
 
     tenant: str
@@ -67,6 +67,7 @@ class TenantKey(Record, frozen=True, kw_only=True, gc=False):
     server: KeyServer | None = None
     status: ServerStatus = ServerStatus()
     was_local: bool = False
+    without_backup: bool = False
     sent_to: tuple[str, ...] = ()
     destruction: Destruction | None = None
     destroyed_at: datetime | None = None

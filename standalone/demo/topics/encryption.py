@@ -16,7 +16,7 @@ async def _create_tenant(builder: Builder) -> None:
 
 
 async def _create_key(builder: Builder) -> None:
-    await builder.post(f"/tenants/{TENANT}/key")
+    await builder.post(f"/tenants/{TENANT}/key", without_backup=True)
     await builder.post("/vms", TENANT, name="payroll", template="tiny")
     await builder.finish_operations()
     await builder.post("/volumes", TENANT, name="salaries", size_gib=5)

@@ -41,7 +41,7 @@ def run() -> list[BenchResult]:
             admin.client.post(path_of("tenants"), {"name": tenant})
             apis[tenant] = stack.enter_context(contextlib.closing(LabApi.of(lab.state(), tenant)))
             apis[tenant].add_image("base", Path(content.name))
-        admin.client.post(path_of("tenants", "encrypted", "key"), {})
+        admin.client.post(path_of("tenants", "encrypted", "key"), {"without_backup": True})
         for _ in range(1 + ROUNDS):
             for tenant, api in apis.items():
                 for step, took_s in _round(api).items():

@@ -252,7 +252,7 @@ def test_files_of_an_encrypted_vm_need_a_confirmation(site, tmp_path):
     owner = site.client(site.login["NOVACRON_TOKEN"], **{"X-Novacron-Tenant": "green"})
     done(site.admin, "POST /tenants", {"name": "green"})
     team = Team(site.login, tmp_path / "team")
-    team.run("tenant", "key", "create", "green")
+    team.run("tenant", "key", "create", "green", "--without-backup")
     spec = {"boot": {"kernel": "tiny-kernel"}, "disks": [{"name": "root", "size_gib": 1}]}
     done(owner, "POST /vms", new_vm(**spec))
     done(owner, "POST /vms/web-1/actions/backup", {})

@@ -8,7 +8,7 @@ import pytest
 
 from controlplane.commands.vm.vm_patch import SpecPatch, VmPatch
 from controlplane.crypto.seeds import values_in
-from controlplane.features.encryption.schemas import DestructionOrder, KeyRequest
+from controlplane.features.encryption.schemas import DestructionOrder, NewKey
 from controlplane.features.encryption.services.keys import create_key, destroy_key
 from controlplane.reconcilers.cluster import recovery
 from controlplane.services.schemas.requests import NewSnapshot, VmOrder
@@ -116,7 +116,7 @@ def test_next_root_disk_is_never_in_clear_once_the_tenant_has_a_key(is_leaving):
     async def story(bench):
         await begin(bench)
         context, data = bench.cluster.context(), bench.data()[-1]
-        key = await create_key(context, ADMIN, "default", KeyRequest())
+        key = await create_key(context, ADMIN, "default", NewKey(without_backup=True))
         if is_leaving:
             await destroy_key(context, ADMIN, "default", DestructionOrder(confirm="default"))
         for action in (VmAction.STOP, VmAction.START):

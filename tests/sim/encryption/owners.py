@@ -7,7 +7,7 @@ from collections import Counter
 
 from msgspec.structs import replace
 
-from controlplane.features.encryption.schemas import DestructionOrder, KeyRequest
+from controlplane.features.encryption.schemas import DestructionOrder, KeyRequest, NewKey
 from controlplane.features.encryption.services import keys as services
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
@@ -56,7 +56,8 @@ class KeyOwner(Client):
         self._deleted_volumes: set[str] = set()
 
     async def create_key(self) -> None:
-        request = self._at_server() if self._rng.random() < KEY_SERVER_SHARE else KeyRequest()
+        server = self._at_server() if self._rng.random() < KEY_SERVER_SHARE else KeyRequest()
+        request = NewKey(kms=server.kms, token=server.token, without_backup=True)
         await self.attempt("create key", call(services.create_key, self._name, request))
 
     async def rewrap_key(self) -> None:

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.features.encryption.port import KeyServers
 from controlplane.features.encryption.reconcilers import CACHE_S, POLL_S
-from controlplane.features.encryption.schemas import EncryptionOrder, KeyRequest
+from controlplane.features.encryption.schemas import EncryptionOrder, KeyRequest, NewKey
 from controlplane.features.encryption.services import keys as services
 from controlplane.features.encryption.services.conversion import encrypt_vm
 from controlplane.services.context import Scope
@@ -34,7 +34,8 @@ from tests.sim.recovery_bench import RecoveryBench, run
 from tests.worlds.api.key_server import TOKEN, URL, ModelKeyServers
 from tests.worlds.sim.undeletes import delete, findings
 
-KMS = KeyRequest(kms=URL, token=TOKEN)
+LOCAL = NewKey(without_backup=True)
+KMS = NewKey(kms=URL, token=TOKEN, without_backup=True)
 TWO_DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1))
 
 
@@ -63,7 +64,7 @@ def runs(bench: RecoveryBench, name: str) -> bool:
 
 def test_only_the_node_of_a_disk_has_its_key() -> None:
     async def story(bench: RecoveryBench) -> None:
-        await bench.call(services.create_key, "default", KeyRequest())
+        await bench.call(services.create_key, "default", LOCAL)
         assert await holders(bench) == []
         home = bench.node_of(await bench.create("db"))
         assert await holders(bench) == [home.name]
@@ -120,9 +121,9 @@ def test_refusal_makes_nodes_forget_the_key_and_stops_no_guest(servers: ModelKey
     run(story)
 
 
-@pytest.mark.parametrize("request_", [KeyRequest(), KMS], ids=["local", "wrapped"])
+@pytest.mark.parametrize("request_", [LOCAL, KMS], ids=["local", "wrapped"])
 def test_restored_control_plane_gets_a_later_key_back_from_a_node(
-    servers: ModelKeyServers, request_: KeyRequest
+    servers: ModelKeyServers, request_: NewKey
 ) -> None:
     async def story(bench: RecoveryBench) -> None:
         await bench.create("old", disks=TWO_DISKS)
@@ -169,7 +170,7 @@ def test_restore_takes_the_newer_wrapping_from_a_node(servers: ModelKeyServers) 
 def test_cancelled_encryption_keeps_the_finished_disks_and_is_continued() -> None:
     async def story(bench: RecoveryBench) -> None:
         await bench.create("db", disks=TWO_DISKS)
-        await bench.call(services.create_key, "default", KeyRequest())
+        await bench.call(services.create_key, "default", LOCAL)
         context = bench.cluster.context()
         asked = await encrypt_vm(context, ADMIN, "db", EncryptionOrder(mib_per_s=200))
         await bench.until(lambda: getattr(bench.vm("db").disks.move, "disk", "") == "data", 60)
@@ -192,14 +193,14 @@ def test_key_follows_the_recovered_vm_of_a_tenant_that_the_backup_lacks() -> Non
 
     async def story(bench: RecoveryBench) -> None:
         await new_tenant(bench)
-        key = (await bench.call(services.create_key, "web", KeyRequest())).id
+        key = (await bench.call(services.create_key, "web", LOCAL)).id
         await bench.create("db")
 
         await bench.restore()
 
         await new_tenant(bench)
         with pytest.raises(StateConflict, match="recover its VMs first"):
-            await bench.call(services.create_key, "web", KeyRequest())
+            await bench.call(services.create_key, "web", LOCAL)
         await bench.recover("db")
         assert (await bench.create("new")).disks.key_of("root") == key
 
@@ -212,7 +213,7 @@ def test_restored_record_follows_an_encryption_and_a_migration(is_key_newer, is_
     async def story(bench: RecoveryBench) -> None:
         await bench.create("db")
         await bench.back_up()
-        key = (await bench.call(services.create_key, "default", KeyRequest())).id
+        key = (await bench.call(services.create_key, "default", LOCAL)).id
         if not is_key_newer:
             await bench.back_up()
         await bench.call(encrypt_vm, "db", EncryptionOrder())
@@ -236,7 +237,7 @@ def test_restored_record_follows_an_encryption_and_a_later_move() -> None:
         await bench.create("db")
         await bench.call(take_snapshot, "db", NewSnapshot(name="s"))
         await bench.call(delete_snapshot, "db", "s")
-        key = (await bench.call(services.create_key, "default", KeyRequest())).id
+        key = (await bench.call(services.create_key, "default", LOCAL)).id
         await bench.call(act_on_vm, "db", VmAction.STOP)
         await bench.back_up()
         await bench.call(encrypt_vm, "db", EncryptionOrder())
@@ -260,7 +261,7 @@ def test_newer_volume_keeps_its_key_after_a_restore(is_stopped: bool, is_recorde
         volume = await bench.call(create_volume, NewVolume(name="data", size_gib=1))
         if is_recorded:
             await bench.back_up()
-        key = (await bench.call(services.create_key, "default", KeyRequest())).id
+        key = (await bench.call(services.create_key, "default", LOCAL)).id
         await bench.call(attach_volume, "data", AttachOrder(vm="db"))
         write(node, bench.vm("db"), {1: 11})
         if is_stopped:
@@ -280,7 +281,7 @@ def test_newer_volume_keeps_its_key_after_a_restore(is_stopped: bool, is_recorde
 
 def test_own_file_in_clear_starts_no_guest_until_it_is_encrypted() -> None:
     async def story(bench: RecoveryBench) -> None:
-        await bench.call(services.create_key, "default", KeyRequest())
+        await bench.call(services.create_key, "default", LOCAL)
         vm = await bench.create("db")
         await bench.call(act_on_vm, "db", VmAction.STOP)
         storage, (name,) = (

@@ -175,7 +175,7 @@ def test_standby_copies(disk: Disk) -> None:
 def test_encryption(disk: Disk) -> None:
     """The last test: from now on, all new disks are encrypted."""
     disk.change()
-    disk.cluster.novacron("tenant key create default")
+    disk.cluster.novacron("tenant key create default --without-backup")
     disk.vm("encrypt db")
     disk.check()
     disk.snapshot("a")

@@ -26,7 +26,7 @@ def test_imported_disk_is_encrypted(tmp_path, options):
         with disk.open("r+b") as file:
             file.seek(-4096, 2)
             file.write(MARKER)
-        cell.novacron("tenant", "key", "create", "default")
+        cell.novacron("tenant", "key", "create", "default", "--without-backup")
         cell.old.define(WEB, disk)
         cell.copy()
 
@@ -58,7 +58,7 @@ def test_next_root_disk_of_a_container_is_encrypted(tmp_path):
         with PoolWatch(lab).running() as watch:
             succeeded(api.wait(api.client.post(path_of("vms"), new).decode(OperationView)))
             wait_for(watch.in_clear, "the marker in the disk without a key")
-        novacron("tenant", "key", "create", "default")
+        novacron("tenant", "key", "create", "default", "--without-backup")
         api.client.patch(path_of("vms", "app"), {"next_image": "v2"})
         novacron("vm", "stop", "app")
 

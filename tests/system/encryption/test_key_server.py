@@ -39,7 +39,7 @@ def restart_leader(cluster: CliCluster) -> None:
 
 def create_key(cluster: CliCluster, vault: KeyServer, token_file: Path) -> None:
     lab, novacron = cluster.lab, cluster.novacron
-    create = f"tenant key create default --kms {URL} --token-file {token_file}"
+    create = f"tenant key create default --without-backup --kms {URL} --token-file {token_file}"
     assert "allow_private_sources" in novacron(create, check=False)
     with lab.replicas[0].config_file.open("a") as config:
         config.write("\n[images]\nallow_private_sources = true\n")

@@ -194,6 +194,7 @@ class Cluster:
                 created_at=BORN,
                 updated_at=BORN,
                 fingerprint="",
+                without_backup=True,
             )
             self.world.state.put(key, self.world.state.revision)
         make = {"hand": self._user, "group": self._person, "trust": self._program}[by]

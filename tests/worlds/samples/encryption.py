@@ -29,6 +29,7 @@ ENCRYPTION = (
         ),
         status=ServerStatus(state=ServerState.REFUSED, reason="denied", since=AT, is_cached=False),
         was_local=True,
+        without_backup=True,
         sent_to=("https://kms.test/v1/transit/keys/old",),
         destruction=Destruction(at=AT, epoch=2, by="admin"),
         destroyed_at=AT,

@@ -618,7 +618,7 @@ export interface Bodies {
   "POST /watchdogs/actions/disable": WatchdogSelectionInput;
   "POST /watchdogs/actions/pause": WatchdogPauseOrderInput;
   "POST /watchdogs/actions/resume": WatchdogSelectionInput;
-  "POST /tenants/{}/key": KeyRequestInput;
+  "POST /tenants/{}/key": NewKeyInput;
   "PATCH /tenants/{}/key": KeyRequestInput;
   "POST /tenants/{}/key/actions/destroy": DestructionOrderInput;
   "POST /vms/{}/actions/encrypt": EncryptionOrderInput;
@@ -4188,8 +4188,8 @@ export type KeptSecretInput = "earlier" | "none" | "present";
 
 /**
  * `kms` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's key. It
- * needs a `token`. `kms_ca` is the CA of its certificate, as PEM. In a change, a field that is
- * left out keeps its value, and the key is wrapped again with the transit key's latest version.
+ * needs a `token`. `kms_ca` is the CA of its certificate, as PEM. A field that is left out keeps
+ * its value, and the key is wrapped again with the transit key's latest version.
  */
 export interface KeyRequestInput {
   kms?: string | null;
@@ -5219,6 +5219,18 @@ export interface NewJoinTokenView {
   expires_at: string;
   used_by: string;
   token: string;
+}
+
+/**
+ * `kms` is the URL of a transit key in Vault or OpenBao, which then wraps the tenant's key. It
+ * needs a `token`. `kms_ca` is the CA of its certificate, as PEM. The tenant can create no disks
+ * until a backup of the control plane has the key, unless `without_backup` is set.
+ */
+export interface NewKeyInput {
+  kms?: string | null;
+  kms_ca?: string | null;
+  token?: string | null;
+  without_backup?: boolean;
 }
 
 /**

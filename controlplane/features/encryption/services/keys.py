@@ -40,6 +40,7 @@ from controlplane.features.encryption.schemas import (
     DestructionPlan,
     KeyRequest,
     KeyServerView,
+    NewKey,
     TenantKeyView,
 )
 from controlplane.features.encryption.services import uses
@@ -70,7 +71,7 @@ async def get_key(context: Context, principal: Principal, tenant: str) -> Tenant
 
 @needs(Permission.DISK_KEYS_WRITE)
 async def create_key(
-    context: Context, principal: Principal, tenant: str, request: KeyRequest
+    context: Context, principal: Principal, tenant: str, request: NewKey
 ) -> TenantKeyView:
     """Raises StateConflict, ValidationFailed, Unavailable, KeyServerRefused and -Unreachable."""
     tenant_id = _tenant(context, principal, tenant, Permission.CLUSTER_WRITE)
@@ -83,8 +84,9 @@ async def create_key(
         created_at=now,
         updated_at=now,
         fingerprint=transit.fingerprint(passphrase.encode()),
+        without_backup=request.without_backup,
     )
-    if request == KeyRequest():
+    if request == NewKey(without_backup=request.without_backup):
         key = with_tenant_secret(context.encryptor, replace(key, was_local=True), passphrase)
     else:
         access = _access(request, None)

@@ -80,7 +80,7 @@ def test_administrator_of_two_tenants_needs_no_tenant_option(admin, api, cell, t
     assert ada.does("tenant key create web --dry-run") == "web would get a key\n"
     assert keys(api) == []
     created = ada.does("tenant key create web")
-    assert "its new disks are encrypted\nthey are lost with the control plane until" in created
+    assert "its new disks are encrypted\nit can create none until a backup" in created
     assert ada.does("tenant key show web -o name") == f"{keys(api)[0].id}\n"
     ada.fails(Exit.NOT_FOUND, "tenant key create other")
 
@@ -113,7 +113,8 @@ def test_wrong_settings_are_named_by_their_options(admin, tmp_path):
 def test_show_lists_data_in_clear_and_running_vms_after_a_refusal(admin, api, tmp_path):
     run_vm(api, "old")
     (tmp_path / "token").write_text(TOKEN)
-    created = admin.does(f"tenant key create web --kms {KMS} --token-file {tmp_path}/token")
+    create = f"tenant key create web --without-backup --kms {KMS} --token-file {tmp_path}/token"
+    created = admin.does(create)
     assert "still in clear" in created
     run_vm(api, "new")
     shown = admin.does("tenant key show web")
@@ -127,7 +128,7 @@ def test_show_lists_data_in_clear_and_running_vms_after_a_refusal(admin, api, tm
 
 
 def test_destruction_needs_the_typed_name_and_can_be_cancelled(admin, api):
-    admin.does("tenant key create web")
+    admin.does("tenant key create web --without-backup")
     assert "earlier backups" in admin.does("tenant key destroy web --dry-run")
     assert "confirm with --yes" in admin.fails(Exit.USAGE, "tenant key destroy web")
     assert "nothing was changed" in admin.fails(Exit.ERROR, "tenant key destroy web", typed=("y",))
@@ -143,7 +144,7 @@ def test_destruction_needs_the_typed_name_and_can_be_cancelled(admin, api):
 
 @pytest.mark.parametrize("option", ["--dry-run", "--yes"])
 def test_key_in_use_is_not_destroyed(admin, api, option):
-    admin.does("tenant key create web")
+    admin.does("tenant key create web --without-backup")
     run_vm(api, "db-1")
     assert "used by VM db-1" in admin.fails(Exit.CONFLICT, f"tenant key destroy web {option}")
 
@@ -152,7 +153,7 @@ def test_key_of_a_deleted_tenant_is_found_by_the_printed_id(admin, api):
     admin.does("tenant create plain")
     admin.does("tenant rm plain")
     assert admin.stderr == ""
-    admin.does("tenant key create web")
+    admin.does("tenant key create web --without-backup")
     assert "its key would be destroyed within 7 days" in admin.does("tenant rm web --dry-run")
     admin.does("tenant rm web")
 
@@ -163,7 +164,7 @@ def test_key_of_a_deleted_tenant_is_found_by_the_printed_id(admin, api):
 
 
 def test_vm_and_volumes_show_their_encryption(admin, api):
-    admin.does("tenant key create web")
+    admin.does("tenant key create web --without-backup")
     vm = run_vm(api, "db-1")
     assert ", encrypted" not in admin.does("--tenant web vm show db-1")
     seen = replace(vm, status=replace(vm.status, encrypted_disks=("root",)))
@@ -178,7 +179,7 @@ def test_vm_and_volumes_show_their_encryption(admin, api):
 
 @pytest.mark.parametrize("kind", ["image", "template"])
 def test_image_of_an_encrypted_disk_needs_confirmation(admin, api, monkeypatch, kind):
-    admin.does("tenant key create web")
+    admin.does("tenant key create web --without-backup")
     run_vm(api, "db-1")
     line = f"--tenant web {kind} create copy --from-vm db-1 --no-wait"
     assert "--allow-clear" in admin.fails(Exit.ERROR, line)

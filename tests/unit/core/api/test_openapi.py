@@ -241,7 +241,7 @@ async def test_every_get_answer_matches_its_openapi_schema() -> None:
             **add_cloud(world),
             **add_rules(world),
         }
-        await client.post("/api/v1/tenants/default/key", json={})
+        await client.post("/api/v1/tenants/default/key", json={"without_backup": True})
         await client.post("/api/v1/clouds/amazon/actions/adopt", json={"instance": f"i-{1:017}"})
         names |= {"deleted_vm": deleted_vm(world, "old"), "deleted_volume": used_volume(world)}
         await client.delete("/api/v1/volumes/orders")

@@ -38,6 +38,7 @@ from tests.worlds.api.world import BORN, SYSTEM, World
 
 KEY = "tenants/default/key"
 KMS = {"kms": URL, "token": f"{TOKEN}\n"}
+AT_ONCE = {"without_backup": True}
 WEEK = timedelta(days=7)
 
 
@@ -99,7 +100,7 @@ def world() -> KeyWorld:
 async def test_new_disks_get_the_key_and_older_ones_are_listed(world: KeyWorld) -> None:
     old = await world.vm("old")
     await world.call(f"GET {KEY}", status=404)
-    key = (await world.call(f"POST {KEY}", {}, 201))["id"]
+    key = (await world.call(f"POST {KEY}", AT_ONCE, 201))["id"]
     new, volume = (
         await world.vm("new"),
         await world.call("POST volumes", {"name": "v", "size_gib": 1}),
@@ -114,7 +115,7 @@ async def test_new_disks_get_the_key_and_older_ones_are_listed(world: KeyWorld) 
         1,
         ["new"],
     )
-    assert "never replaced" in (await world.call(f"POST {KEY}", {}, 409))["detail"]
+    assert "never replaced" in (await world.call(f"POST {KEY}", AT_ONCE, 409))["detail"]
 
 
 @pytest.mark.parametrize("body", [{}, KMS], ids=["local", "wrapped"])
@@ -133,10 +134,10 @@ async def test_no_secret_is_in_a_record_or_an_answer(world: KeyWorld, body: dict
 
 async def test_key_needs_a_finalized_upgrade_and_sealing_keys(world: KeyWorld) -> None:
     sealing, world.context = world.context, replace(world.context, encryptor=None)
-    assert "sealing.keys" in (await world.call(f"POST {KEY}", {}, 503))["detail"]
+    assert "sealing.keys" in (await world.call(f"POST {KEY}", AT_ONCE, 503))["detail"]
     world.context = sealing
     world.put(world.state.cluster(), schema_level=TOPOLOGY_LEVEL)
-    assert (await world.call(f"POST {KEY}", {}, 409))["code"] == "upgrade_unfinished"
+    assert (await world.call(f"POST {KEY}", AT_ONCE, 409))["code"] == "upgrade_unfinished"
 
 
 async def test_bad_settings_of_a_server_are_named_at_once(world: KeyWorld) -> None:
@@ -145,14 +146,14 @@ async def test_bad_settings_of_a_server_are_named_at_once(world: KeyWorld) -> No
     assert await world.errors(f"POST {KEY}", {"token": TOKEN}) == {"/kms": "missing"}
     await world.call(f"POST {KEY}?dry_run=true", KMS)
     assert not world.servers.requests
-    await world.call(f"POST {KEY}", KMS | {"token": "other"}, 409)
+    await world.call(f"POST {KEY}", AT_ONCE | KMS | {"token": "other"}, 409)
     world.servers.is_sealed = True
-    await world.call(f"POST {KEY}", KMS, 502)
+    await world.call(f"POST {KEY}", AT_ONCE | KMS, 502)
     assert not world.state.count(TenantKey)
 
 
 async def test_key_moves_to_a_server_and_to_another_and_stays_the_same(world: KeyWorld) -> None:
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     passphrase, other = tenant_secret(world.context.encryptor, world.stored), f"{URL}-2"
     await world.call(f"PATCH {KEY}", KMS)
     assert await world.errors(f"PATCH {KEY}", {"kms": other}) == {"/token": "missing"}
@@ -176,17 +177,17 @@ async def test_key_moves_to_a_server_and_to_another_and_stays_the_same(world: Ke
 
 async def test_administrator_of_one_tenant_has_no_right_to_another_key(world: KeyWorld) -> None:
     red = (await world.call("POST tenants", {"name": "red"}))["id"]
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     user = make_user(world, "ann", {red: Role.TENANT_ADMIN, WHOLE_CLUSTER: Role.VIEWER})
     ann = {"Authorization": f"Bearer {token_of(world, user)}", "X-Novacron-Tenant": "red"}
-    await world.call("POST tenants/red/key", {}, 201, **ann)
+    await world.call("POST tenants/red/key", AT_ONCE, 201, **ann)
     await world.call(f"GET {KEY}", None, 200, **ann)
     await world.call(f"PATCH {KEY}", KMS, 403, **ann)
     await world.call(f"POST {KEY}/actions/destroy", {"confirm": "default"}, 403, **ann)
 
 
 async def test_destruction_waits_a_week_and_can_be_cancelled(world: KeyWorld) -> None:
-    key = (await world.call(f"POST {KEY}", {}))["id"]
+    key = (await world.call(f"POST {KEY}", AT_ONCE))["id"]
     assert await world.errors(f"POST {KEY}/actions/destroy", {}) == {"/confirm": "mismatch"}
     plan = await world.call(f"POST {KEY}/actions/destroy?dry_run=true", {})
     assert (plan["blockers"], world.stored.destruction) == ([], None)
@@ -208,7 +209,7 @@ async def test_destruction_waits_a_week_and_can_be_cancelled(world: KeyWorld) ->
     world.apply(DestroyKey(key_id=key))
     world.apply(RecoverKey(key=replace(before, version=9), by=SYSTEM))
     assert (world.stored.secret, world.stored.server) == (b"", None)
-    assert (await world.call(f"POST {KEY}", {}))["id"] != key
+    assert (await world.call(f"POST {KEY}", AT_ONCE))["id"] != key
 
 
 def users(vm: Vm, key: str) -> dict[str, Record]:
@@ -243,7 +244,7 @@ def users(vm: Vm, key: str) -> dict[str, Record]:
 
 @pytest.mark.parametrize("index", range(7))
 async def test_key_in_use_is_neither_scheduled_nor_destroyed(world: KeyWorld, index: int) -> None:
-    vm, key = await world.vm("db"), (await world.call(f"POST {KEY}", {}))["id"]
+    vm, key = await world.vm("db"), (await world.call(f"POST {KEY}", AT_ONCE))["id"]
     await world.destroy()
     world.clock.at += WEEK + timedelta(hours=1)
     words, record = list(users(vm, key).items())[index]
@@ -258,7 +259,7 @@ async def test_key_in_use_is_neither_scheduled_nor_destroyed(world: KeyWorld, in
 
 
 async def test_restore_of_the_cluster_suspends_a_destruction(world: KeyWorld) -> None:
-    key = (await world.call(f"POST {KEY}", {}))["id"]
+    key = (await world.call(f"POST {KEY}", AT_ONCE))["id"]
     await world.destroy()
     world.clock.at += WEEK
     world.restore_cluster()
@@ -281,7 +282,7 @@ async def test_deleting_a_tenant_schedules_its_key_which_its_id_still_finds(
     world: KeyWorld,
 ) -> None:
     red = (await world.call("POST tenants", {"name": "red"}))["id"]
-    await world.call("POST tenants/red/key", {})
+    await world.call("POST tenants/red/key", AT_ONCE)
     await world.call("DELETE tenants/red")
     assert (await world.call(f"GET tenants/{red}/key"))["destroy_at"]
     world.restore_cluster()
@@ -291,9 +292,35 @@ async def test_deleting_a_tenant_schedules_its_key_which_its_id_still_finds(
     await world.call(f"GET tenants/{red}/key", status=404)
 
 
+@pytest.mark.parametrize(
+    ("backup_s", "restored_s", "now_s", "status"),
+    [
+        pytest.param(None, None, 9, 409, id="no backup"),
+        pytest.param(-1, None, 9, 409, id="older backup"),
+        pytest.param(1, None, 9, 201, id="newer backup"),
+        pytest.param(-1, 1, 9, 201, id="restored from a newer backup"),
+        pytest.param(-2, -1, 9, 409, id="key recovered from a node"),
+        pytest.param(-9, None, -5, 201, id="created under a wrong clock"),
+    ],
+)
+async def test_new_disks_wait_for_a_backup_of_their_key(
+    world: KeyWorld, backup_s, restored_s, now_s, status
+) -> None:
+    await world.call(f"POST {KEY}", {})
+
+    def after(seconds):
+        return None if seconds is None else world.stored.created_at + timedelta(seconds=seconds)
+
+    world.clock.at = after(now_s)
+    restored = restored_s and Restored(at=after(5), backup_at=after(restored_s), recovering=False)
+    world.put(world.state.cluster(), backed_up_at=after(backup_s), restored=restored)
+
+    await world.call("POST volumes", {"name": "v", "size_gib": 1}, status)
+
+
 async def test_doctor_fails_while_disks_depend_on_a_key_without_a_backup(world: KeyWorld) -> None:
     world.put(world.state.cluster(), backed_up_at=world.clock.now())
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     assert await world.findings() == {"key_not_backed_up": "warning"}
     await world.vm("db")
     assert await world.findings() == {"key_not_backed_up": "failed"}
@@ -304,7 +331,7 @@ async def test_doctor_fails_while_disks_depend_on_a_key_without_a_backup(world: 
 
 
 async def test_key_that_a_server_takes_and_refuses_is_audited(world: KeyWorld) -> None:
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     await world.call(f"PATCH {KEY}", KMS | {"token": "refused"}, 409)
     entry = (await world.call("GET audit-records?action=tenant.send_key"))["items"][0]
     assert (URL in str(entry["changes"]), world.stored.server) == (True, None)
@@ -313,8 +340,8 @@ async def test_key_that_a_server_takes_and_refuses_is_audited(world: KeyWorld) -
 
 async def test_recovered_volume_has_the_key_of_its_headers(world: KeyWorld) -> None:
     red = (await world.call("POST tenants", {"name": "red"}))["id"]
-    other = (await world.call("POST tenants/red/key", {}))["id"]
-    await world.call(f"POST {KEY}", {})
+    other = (await world.call("POST tenants/red/key", AT_ONCE))["id"]
+    await world.call(f"POST {KEY}", AT_ONCE)
     world.restore_cluster()
     recover = RecoverVolume(
         volume_id="volume-1",
@@ -334,7 +361,7 @@ async def test_recovered_volume_has_the_key_of_its_headers(world: KeyWorld) -> N
 
 
 async def test_second_key_from_a_node_is_managed_by_its_id(world: KeyWorld) -> None:
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     world.apply(RecoverKey(key=replace(world.stored, id="disk-key-z"), by=SYSTEM))
     await world.call("POST tenants/disk-key-z/key/actions/destroy", {"confirm": "default"})
     assert world.stored.destruction is not None
@@ -350,8 +377,8 @@ async def test_no_key_while_a_peer_sends_copies_in_clear(world: KeyWorld, stage,
     transit = Transit(stage=TransitStage(stage), other=other, since=BORN)
     world.put(await world.vm("db"), transit=transit)
     await world.call("POST tenants", {"name": "red"})
-    await world.call("POST tenants/red/key", {})
-    answer = await world.call(f"POST {KEY}", {}, status)
+    await world.call("POST tenants/red/key", AT_ONCE)
+    answer = await world.call(f"POST {KEY}", AT_ONCE, status)
     assert ("copies db here in clear" in answer.get("detail", "")) == bool(status)
 
 
@@ -359,7 +386,7 @@ async def test_replicated_vm_gets_no_encrypted_volume(world: KeyWorld) -> None:
     mark = Counterpart(operation="op-1", peer="rome", cell="r00002", vm="vm-2")
     world.put(await world.vm("db"), replicated_to=mark)
     await world.call("POST volumes", {"name": "v", "size_gib": 1})
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     assert (
         "rome" in (await world.call("POST volumes/v/actions/attach", {"vm": "db"}, 409))["detail"]
     )
@@ -369,7 +396,7 @@ async def test_replicated_vm_gets_no_encrypted_volume(world: KeyWorld) -> None:
 async def test_headers_decide_what_is_shown_and_never_switch_encryption_off(
     world: KeyWorld,
 ) -> None:
-    old, key = await world.vm("old"), (await world.call(f"POST {KEY}", {}))["id"]
+    old, key = await world.vm("old"), (await world.call(f"POST {KEY}", AT_ONCE))["id"]
     new = await world.vm("new")
     assert (await world.call("GET vms/new"))["status"]["encrypted_disks"] == []
     assert world.report(new, key).status.encrypted_disks == ("root",)
@@ -382,7 +409,7 @@ async def test_headers_decide_what_is_shown_and_never_switch_encryption_off(
     assert "disk_encryption_differs" not in await world.findings()
 
     await world.call("POST tenants", {"name": "red"})
-    foreign = (await world.call("POST tenants/red/key", {}))["id"]
+    foreign = (await world.call("POST tenants/red/key", AT_ONCE))["id"]
     assert world.report(old, foreign).disks.keys == ()
     assert world.report(old, key).disks.key_of("root") == key
 
@@ -406,7 +433,7 @@ async def test_refusals_have_a_remedy(
     await world.vm("old")
     snapshot = VmSnapshot(id="snapshot-1", name="s", created_at=BORN, files=())
     world.put(await world.vm("snapped"), disks=DiskState(snapshots=(snapshot,)))
-    await world.call(f"POST {KEY}", {})
+    await world.call(f"POST {KEY}", AT_ONCE)
     await world.vm("new")
     async with world.client() as client:
         answer = await client.post(f"/api/v1/vms/{name}/{action}", json=body)

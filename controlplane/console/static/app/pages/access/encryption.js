@@ -181,12 +181,22 @@ function create(tenant) {
     title: `Create the key of ${tenant.name}`,
     verb: "Create",
     text: "New disks and volumes are then encrypted; existing ones are not. A key is never replaced.",
-    fields: serverFields(
-      "Such as https://HOST/v1/transit/keys/NAME. Leave empty to store the key in the control plane.",
-      "It must be allowed to encrypt and decrypt with the transit key.",
-    ),
-    send: (values, key) =>
-      send("POST", `/tenants/${segment(tenant.id)}/key`, serverOf(values), { key }),
+    fields: [
+      ...serverFields(
+        "Such as https://HOST/v1/transit/keys/NAME. Leave empty to store the key in the control plane.",
+        "It must be allowed to encrypt and decrypt with the transit key.",
+      ),
+      {
+        name: "without_backup",
+        label: "Allow disks before the key is backed up",
+        type: "check",
+        hint: "They are lost with the control plane. Otherwise new disks wait for its next backup.",
+      },
+    ],
+    send: (values, key) => {
+      const body = { ...serverOf(values), without_backup: !!values.without_backup };
+      return send("POST", `/tenants/${segment(tenant.id)}/key`, body, { key });
+    },
     after: () => void table("tenant").refresh(),
   });
 }
