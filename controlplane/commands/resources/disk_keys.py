@@ -9,6 +9,7 @@ from typing import Protocol, TypeVar
 from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
+from controlplane.commands.record_view import RecordView
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.key_uses import present_key, why_unavailable
 from shared.derived.vm_properties import condition, disks_change
@@ -29,8 +30,8 @@ class FindsRecords(Protocol):
     def find(self, kind: type[R], record_id: str) -> R | None: ...
 
 
-def tenant_key(transaction: Transaction, tenant: str) -> TenantKey | None:
-    return present_key(transaction.all_of(TenantKey), tenant)
+def tenant_key(records: RecordView, tenant: str) -> TenantKey | None:
+    return present_key(records.all_of(TenantKey), tenant)
 
 
 def key_for_new_disk(transaction: Transaction, tenant: str) -> str:
@@ -41,25 +42,25 @@ def key_for_new_disk(transaction: Transaction, tenant: str) -> str:
             "the tenant's key is scheduled for destruction, so no disk can be created: cancel "
             "that first (novacron tenant key restore)"
         )
-    if key is not None and awaits_backup(transaction.cluster(), key, transaction.now):
-        raise StateConflict(
-            "no backup of the control plane has the tenant's key yet, and a disk would be lost "
-            "with the key: wait for the backup plan's, or have an administrator run novacron "
-            "cluster backup FILE"
-        )
+    if why := backup_hold(transaction, tenant, transaction.now):
+        raise StateConflict(why)
     return "" if key is None else key.id
 
 
-def awaits_backup(cluster: Cluster | None, key: TenantKey, now: datetime) -> bool:
-    """Return whether new disks wait for the first backup of the control plane that has their key.
-
-    A creation in the future is from a wrong clock, and no backup could follow it.
-    """
-    if cluster is None or key.without_backup or now < key.created_at:
-        return False
+def backup_hold(records: RecordView, tenant: str, now: datetime) -> str:
+    """Return why a tenant's new disks wait for a backup of their key; empty if they do not."""
+    key, cluster = tenant_key(records, tenant), records.cluster()
+    # A creation in the future is from a wrong clock, and no backup could follow it.
+    if key is None or cluster is None or key.without_backup or now < key.created_at:
+        return ""
     # A backup has the date of its predecessor, not its own.
     backups = (cluster.backed_up_at, cluster.restored and cluster.restored.backup_at)
-    return not any(at and at > key.created_at for at in backups)
+    if any(at and at > key.created_at for at in backups):
+        return ""
+    return (
+        "no backup of the control plane has the tenant's key yet, and a disk would be lost with "
+        "the key: wait for the next one, or have an administrator run novacron cluster backup FILE"
+    )
 
 
 def new_disk_state(transaction: Transaction, tenant: str, disks: Iterable[DiskSpec]) -> DiskState:

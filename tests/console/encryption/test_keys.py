@@ -76,6 +76,7 @@ def test_vm_in_clear_is_encrypted_from_the_list_of_its_tenant(
     page = open_page(cell, TENANTS)
     dialog = open_encryption(page, "default")
     press(dialog, "Create key")
+    page.get_by_label("Allow disks before the key is backed up").check()
     press(page, "Create")
     dialog.get_by_role("link", name="web-2", exact=True).click()
     press(page, "Encrypt")

@@ -11,7 +11,10 @@ import pytest
 from msgspec.structs import replace
 
 from agent.simulated.guest import SimulatedDomain
+from controlplane.commands.cluster.cluster import RecordBackup
 from controlplane.commands.vm.vm_patch import VmPatch
+from controlplane.features.encryption.schemas import NewKey
+from controlplane.features.encryption.services.keys import create_key
 from controlplane.features.standbys.services.standbys import NewStandby, create_standby
 from controlplane.features.vm_groups.commands import members, plan, states
 from controlplane.features.vm_groups.reconcilers import members as reconciler
@@ -262,6 +265,28 @@ def test_update_without_quota_says_so_and_continues_with_the_old_member_first() 
         assert "2 of 2 VMs are used" in bench.group.status.problem
         assert bench.group.status.problem.endswith("vm-group set web --old-first")
         await bench.change(old_first=True)
+        await bench.until_updated()
+
+    run(story)
+
+
+@pytest.mark.parametrize("event", ["failure", "update"])
+def test_no_member_goes_while_its_successor_waits_for_a_backup_of_the_key(event: str) -> None:
+    async def story(bench: GroupBench) -> None:
+        await bench.begin_ready()
+        await create_key(bench.cluster.context(), ADMIN, "default", NewKey())
+        if event == "failure":
+            bench.hang("web-2")
+        else:
+            await bench.change(template="two", old_first=True)
+        before = [vm.id for vm in bench.members()]
+        await asyncio.sleep(800)
+        assert [vm.id for vm in bench.members()] == before
+        assert "cluster backup" in bench.group.status.problem
+
+        backup = RecordBackup(at=bench.cluster.context().clock.now(), by=ADMIN.author)
+        await bench.cluster.context().execute(backup)
+        await bench.until(lambda: leaving(bench))
         await bench.until_updated()
 
     run(story)

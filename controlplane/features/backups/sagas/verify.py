@@ -17,6 +17,8 @@ from datetime import timedelta
 import msgspec
 from msgspec.structs import replace
 
+from controlplane.commands.record_view import RecordView
+from controlplane.commands.resources.disk_keys import backup_hold
 from controlplane.commands.sagas import unchanged
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vms import CreateVm
@@ -130,7 +132,10 @@ async def _boot(context: StepContext) -> Outcome:
             raise StepFailed(
                 problem("trial_failed", "timed out creating a test VM from the backup")
             )
-        return Writes(make_trial(await _trial(context, journal)))
+        trial, now = await _trial(context, journal), context.parts.clock.now()
+        if why := backup_hold(RecordView(context.state), trial.vm.tenant, now):
+            raise StepFailed(problem("trial_failed", f"cannot create a test VM: {why}"))
+        return Writes(make_trial(trial))
     restore = context.state.find(Operation, journal.restore)
     if restore is not None and restore.phase != FOLLOW:
         if restore.phase == PLACE and context.is_over_limit(PLACE_LIMIT):

@@ -7,6 +7,8 @@ import logging
 from collections.abc import Callable
 
 from controlplane.commands.preconditions import Conditional
+from controlplane.commands.record_view import RecordView
+from controlplane.commands.resources.disk_keys import backup_hold
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.standby_series import ONLY_DATA, purge_by_administrator
 from controlplane.features.vm_groups.commands.groups import NoteProblem
@@ -31,7 +33,7 @@ from shared.errors import (
     Unavailable,
     ValidationFailed,
 )
-from shared.model import NodeState
+from shared.model import NodeState, Vm
 from shared.records.vm_groups import VmGroup
 
 log = logging.getLogger(__name__)
@@ -106,7 +108,7 @@ class MaintainGroups:
         state = self._term.state
         members = classify(state, state.members_of(group.id), around.ages)
         planner = Planner(group, members, around, unrecorded_members(state, group))
-        (steps, waits), refusal = self._possible_steps(planner), ""
+        (steps, waits), refusal = self._possible_steps(group, planner), ""
         # Refused steps count too, so the order must not let the same ones come first for ever.
         if len(steps) > STEPS_MAX:
             steps = self._term.rng.sample(steps, STEPS_MAX)
@@ -127,11 +129,14 @@ class MaintainGroups:
         if problem != group.status.problem and state.get(VmGroup, group.id) is not None:
             await self._term.applier.submit(NoteProblem(group_id=group.id, problem=problem))
 
-    def _possible_steps(self, planner: Planner) -> tuple[list[Step], str]:
-        """Return the due steps that endanger no standby copies, and why another one waits."""
+    def _possible_steps(self, group: VmGroup, planner: Planner) -> tuple[list[Step], str]:
+        """Return the due steps that are possible and safe, and why another one waits."""
         steps: list[Step] = []
         waits = ""
         for step in planner.steps():
+            if hold := self._backup_hold(group, step):
+                waits = waits or f"no member can be added or replaced: {hold}"
+                continue
             why = self._disks.obstacle(step.vm_id) if step.action is Action.DELETE else ""
             if not why:
                 steps.append(step)
@@ -142,6 +147,16 @@ class MaintainGroups:
                     f"{purge_by_administrator(vm)}"
                 )
         return steps, waits
+
+    def _backup_hold(self, group: VmGroup, step: Step) -> str:
+        """Return why a step's new member, or the successor of its old one, would get no disk."""
+        state, needs_disk = self._term.state, step.action in (Action.ADD, Action.REPLACE)
+        if step.action is Action.REMOVE and group.old_first:
+            vm = state.find(Vm, step.vm_id)
+            needs_disk = bool(vm and vm.member and vm.member.version != group.current.number)
+        if not (needs_disk and group.current.spec.disks):
+            return ""
+        return backup_hold(RecordView(state), group.tenant, self._term.clock.now())
 
     async def _add(self, group: VmGroup, step: Step, around: Surroundings, planner: Planner) -> str:
         """Add a member; return why that is not possible."""

@@ -7,10 +7,12 @@ import pytest
 from controlplane.commands.sagas import CancelOperation
 from controlplane.features.backups.sagas.verify import SCREENSHOTS
 from shared.derived.problems import problem
-from shared.model import OperationState, Problem
+from shared.model import DEFAULT_TENANT, OperationState, Problem
 from shared.records.backups import Backup, BackupSeries, Verification
+from shared.records.cluster import Cluster
+from shared.records.encryption.tenant_keys import TenantKey
 from tests.worlds.core.archived import TARGET, VAULT
-from tests.worlds.core.world import USER
+from tests.worlds.core.world import BORN, USER
 from tests.worlds.features.restore_world import RestoreWorld
 
 pytestmark = pytest.mark.virtual_clock
@@ -97,6 +99,20 @@ async def test_a_node_that_cannot_start_guests_does_not_make_a_backup_bad() -> N
     assert "the test VM could not run on node 'n1'" in ended.error.detail
     assert found(there).verification is None
     assert list(there.state.vms) == [there.vm_id]
+
+
+async def test_a_key_without_a_backup_is_named_as_the_reason() -> None:
+    there = await world()
+    key = TenantKey(
+        id="disk-key-1", tenant=DEFAULT_TENANT, created_at=BORN, updated_at=BORN, fingerprint=""
+    )
+    for record in (key, Cluster(id="cluster-1", cell="c", created_at=BORN)):
+        there.state.put(record, there.state.revision)
+
+    ended = await there.play(there.verify(boots=True))
+
+    assert ended.error.code == "trial_failed"
+    assert "cluster backup" in ended.error.detail
 
 
 async def test_a_guest_of_the_backup_starts_without_a_network_and_has_its_picture_taken() -> None:
