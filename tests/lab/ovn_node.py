@@ -45,7 +45,12 @@ TUNNEL_BRIDGE = "br-phy"
 ROLE_PROGRAMS = REPOSITORY / "ansible/roles/agent/files"
 
 # As in the role's module `ovn_node_info`.
-_PROBE_MS = 4000
+ROLE_SETTINGS = {
+    "ovn-remote-probe-interval": "4000",
+    "ovn-ofctrl-wait-before-clear": "2000",
+    "ovn-monitor-all": "true",
+    "ovn-encap-type": "geneve",
+}
 _DATABASE = Path("/var/lib/openvswitch/conf.db")
 _RECORD = NODE_CONFIG_DIR / "ovn.json"
 _SOCKET = "/run/openvswitch/db.sock"
@@ -177,8 +182,7 @@ def _settings(node: LightNode, replicas: Sequence[Replica]) -> dict[str, str]:
         "system-id": node.name,
         "hostname": node.name,
         "ovn-remote": ",".join(f"ssl:{replica.address}:{NODES_PORT}" for replica in replicas),
-        "ovn-remote-probe-interval": str(_PROBE_MS),
-        "ovn-encap-type": "geneve",
+        **ROLE_SETTINGS,
         "ovn-encap-ip": tunnel_address(node.address),
         "ovn-bridge-datapath-type": "netdev",
     }

@@ -111,8 +111,7 @@ CONTROLLER_PID_FILE = Path("/run/ovn/ovn-controller.pid")
 RANDOM_ID = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 # A node gives up a silent leader after twice this time; the next one needs some 8 s to serve.
 PROBE_MS = 4000
-# A new ovn-controller keeps the flows that it finds for so long. Otherwise it replaces them before
-# it has heard of all its ports, and guests lose packets.
+# A new ovn-controller keeps the flows that it finds for so long, while it computes its own.
 KEEP_FLOWS_MS = 2000
 LIMIT_S = 10
 DEVICES = Path("/sys/class/net")
@@ -257,6 +256,8 @@ def _wanted_settings(module, faults):
         "ovn-remote": ",".join(sorted(remotes)),
         "ovn-remote-probe-interval": str(PROBE_MS),
         "ovn-ofctrl-wait-before-clear": str(KEEP_FLOWS_MS),
+        # Otherwise a new ovn-controller gets the flows that pass packets before those that filter.
+        "ovn-monitor-all": "true",
         "ovn-encap-type": "geneve",
         "ovn-encap-ip": str(address),
         "ovn-bridge-datapath-type": module.params["datapath"],

@@ -20,6 +20,7 @@ from controlplane.features.ovn.programs import Programs
 from controlplane.features.ovn.simulated_nodes import BROADCAST, Lease
 from shared.parts.ovn import INTEGRATION_BRIDGE
 from shared.relay.credentials import TlsFiles
+from tests.lab.ovn_node import ROLE_SETTINGS
 
 _SCHEMA = "/usr/share/openvswitch/vswitch.ovsschema"
 _DATABASE = "unix:db.sock"
@@ -52,7 +53,7 @@ class DummyNode:
         settings = {
             "system-id": self.name,
             "hostname": hostname,
-            "ovn-encap-type": "geneve",
+            **ROLE_SETTINGS,
             "ovn-encap-ip": self.address,
             "ovn-remote": ",".join(remotes),
         }
@@ -64,9 +65,13 @@ class DummyNode:
         await self._vsctl("add-br", _UNDERLAY, "--", "add-port", _UNDERLAY, "cable", wait=True)
         self._peers = tuple(peers)
         await self._add_routes()
-        tls = ("-p", self._tls.key, "-c", self._tls.certificate, "-C", self._tls.ca)
-        self._spawn("ovn-controller", _DATABASE, *tls)
+        self._start_controller()
         await self._vsctl("wait-until", "bridge", INTEGRATION_BRIDGE)
+
+    async def restart_controller(self, remotes: Sequence[str]) -> None:
+        self._controller.kill()
+        await self.set_remotes(remotes)
+        self._start_controller()
 
     async def close(self) -> None:
         await self._stack.aclose()
@@ -117,6 +122,10 @@ class DummyNode:
                     await asyncio.sleep(_POLL_S)
         return None
 
+    def _start_controller(self) -> None:
+        tls = ("-p", self._tls.key, "-c", self._tls.certificate, "-C", self._tls.ca)
+        self._controller = self._spawn("ovn-controller", _DATABASE, *tls)
+
     async def _add_routes(self) -> None:
         await self._switch.call("netdev-dummy/ip4addr", _UNDERLAY, f"{self.address}/24")
         await self._switch.call("ovs/route/add", f"{self.address}/24", _UNDERLAY)
@@ -149,7 +158,7 @@ class DummyNode:
             subprocess.run, command, cwd=self.folder, env=self._environment, check=True
         )
 
-    def _spawn(self, program: str, *arguments: str) -> None:
+    def _spawn(self, program: str, *arguments: str) -> subprocess.Popen[bytes]:
         logs = ("-vsyslog:off", "-vconsole:off", f"--log-file={self.folder / program}.log")
         command = ("/usr/bin/setpriv", "--pdeathsig=KILL", Programs().path(program))
         process = subprocess.Popen(
@@ -157,6 +166,7 @@ class DummyNode:
         )
         self._stack.callback(process.wait)
         self._stack.callback(process.kill)
+        return process
 
     async def _connect(self, name: str) -> Connection:
         async with asyncio.timeout(_LIMIT_S):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import contextlib
 import ipaddress
 import json
@@ -25,6 +26,7 @@ from tests.ansible_play import COLLECTION, ON_THIS_MACHINE, run_playbook
 from tests.contract.networks import frames
 from tests.lab.commands import run
 from tests.lab.link import wait_until
+from tests.lab.ovn_node import ROLE_SETTINGS
 from tests.lab.own_network import network_of
 
 ROLES = COLLECTION / "roles"
@@ -32,6 +34,21 @@ ROLES = COLLECTION / "roles"
 WITHOUT_OVN = "0.5.0"
 WITHOUT_UPLINKS = "0.6.0"
 needs_root = pytest.mark.skipif(os.geteuid() != 0, reason="builds network namespaces")
+
+
+def test_the_lab_has_the_settings_of_the_role() -> None:
+    module = ast.parse((COLLECTION / "plugins/modules/ovn_node_info.py").read_text())
+    numbers = {
+        ast.unparse(node.targets[0]): node.value for node in module.body if type(node) is ast.Assign
+    }
+    (wanted,) = (it for it in module.body if getattr(it, "name", "") == "_wanted_settings")
+    settings = {}
+    for key, value in zip(wanted.body[-1].value.keys, wanted.body[-1].value.values, strict=True):
+        constant = numbers.get(ast.unparse(value).removeprefix("str(").removesuffix(")"), value)
+        if type(constant) is ast.Constant:
+            settings[key.value] = str(constant.value)
+
+    assert settings == ROLE_SETTINGS
 
 
 def test_only_nodes_with_ovn_and_their_replicas_get_its_ports_and_settings(tmp_path: Path) -> None:
