@@ -96,7 +96,7 @@ def lab(request: pytest.FixtureRequest) -> Iterator[Cluster]:
             built.create_vm(name, OLD[name][0])
             built.novacron(f"vm stop {name}")
         built.novacron("tenant key create default")
-        built.novacron(f"cluster backup {built.lab.scratch / 'key.backup'}")
+        built.novacron(f"cluster backup {built.scratch / 'key.backup'}")
         built.secrets.append(secret_of(stored_key(built.lab)))
         yield Cluster(built, watch)
 
