@@ -100,6 +100,14 @@ def lan(debian_root: Path | None) -> Iterator[Lan]:
         yield made
 
 
+@pytest.fixture
+def own_lan(debian_root: Path | None) -> Iterator[Lan]:
+    """For tests that need no hosts, filters or neighbours of earlier ones."""
+    with new_lan(debian_root) as made:
+        made.filter_bridges()
+        yield made
+
+
 def test_rules_allow_their_connections_and_nothing_else(lan: Lan) -> None:
     guest, peer = lan.guest, lan.peer
     inexpressible = (parse_rule("any@web"), FirewallRule(protocol=IpProtocol.UNKNOWN))
@@ -293,7 +301,10 @@ def arrives(sender: Host, receiver: Host, protocol: int, version: int, *, group:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("version", "number"), [(4, 30), (6, 40)])
-def test_shared_filter_gets_a_virtual_ip_without_a_gap(lan: Lan, version: int, number: int) -> None:
+def test_shared_filter_gets_a_virtual_ip_without_a_gap(
+    own_lan: Lan, version: int, number: int
+) -> None:
+    lan = own_lan
     guest, stranger = lan.host(number), lan.host(number + 1)
     for host in (guest, stranger):
         binding = probes.BINDING.format(port=host.port, mac=host.mac, name="NAME")
@@ -320,8 +331,8 @@ def test_shared_filter_gets_a_virtual_ip_without_a_gap(lan: Lan, version: int, n
 
 
 @pytest.mark.long
-def test_vrrp_and_esp_pass_only_by_their_rules(lan: Lan) -> None:
-    guest, peer = lan.guest, lan.peer
+def test_vrrp_and_esp_pass_only_by_their_rules(own_lan: Lan) -> None:
+    lan, guest, peer = own_lan, own_lan.guest, own_lan.peer
     packets = {"vrrp": (VRRP, True), "esp": (ESP, False), "gre": (GRE, False), "udp": (17, True)}
 
     def passing(sender: Host, receiver: Host, version: int) -> set[str]:
