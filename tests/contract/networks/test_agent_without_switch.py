@@ -73,7 +73,8 @@ def is_refused(report: VmReport) -> bool:
 async def test_vm_on_a_bridge_overtakes_overlay_vms_that_all_end_properly(
     debian_root: Path | None,
 ) -> None:
-    with libvirt_process(debian_root) as process:
+    # With leases, one of so many starts may deadlock, and no leader is here to repeat it.
+    with libvirt_process(debian_root, disk_leases=False) as process:
         switch = OpenVswitchProcesses(process)
         node = OvnNode(switch)
         await node.start_agent()
