@@ -159,7 +159,10 @@ def datagram_stream(client: Host, server: Host, port: int, version: int = 4) -> 
 
         def send() -> None:
             while not done.wait(0.001):
-                counts[0] += sender.sendto(b"x", receiver.getsockname())
+                counts[0] += 1
+                # While a filter drops the request for the neighbour, datagrams fill the buffer.
+                with contextlib.suppress(TimeoutError):
+                    sender.sendto(b"x", receiver.getsockname())
                 with contextlib.suppress(BlockingIOError):
                     counts[1] += len(receiver.recv(9))
 
