@@ -8,14 +8,19 @@ import inspect
 from collections.abc import AsyncIterator, Callable, Iterable
 from typing import Any
 
+from msgspec.structs import replace
+
 from controlplane.features.ovn.port import Binding, Central
 from controlplane.features.ovn.simulated_nodes import Packet, Place
-from controlplane.features.ovn.wiring import Rewiring, Switch, SwitchPort, Wiring
+from controlplane.features.ovn.simulated_policy import Datagram
+from controlplane.features.ovn.wiring import Filter, Rewiring, Switch, SwitchPort, Wiring
+from shared.parts.firewall import FirewallRule, IpProtocol, parse_rule
 from tests.contract.networks.ovn_worlds import TUNNELS, World
 
 # Generous, since a loaded machine may hold everything up; reached only by a failure.
 LIMIT_S = 60.0
 POLL_S = 0.02
+SERVICES = ("tcp:22", "tcp:7999", "tcp:8000", "tcp:8080", "tcp:8081", "udp:22", "ping", "icmp")
 
 RED = Switch(key=70_001, subnet="10.0.0.0/24", gateway="10.0.0.1", mtu=1442)
 BLUE = Switch(
@@ -110,3 +115,30 @@ async def copying(world: World, replica: str, source: str) -> AsyncIterator[asyn
 async def reached(world: World, sender: Place, receiver: Place) -> set[Place]:
     """Return who gets a packet from one guest of ``NICS`` to another."""
     return await world.send(sender, NICS[sender], Packet(to=NICS[receiver].mac))
+
+
+def rules(*texts: str) -> tuple[FirewallRule, ...]:
+    return tuple(map(parse_rule, texts))
+
+
+def group(member: Place, *inbound: str, outbound: tuple[str, ...] = ("any",)) -> Filter:
+    return Filter(members=(member.port,), inbound=rules(*inbound), outbound=rules(*outbound))
+
+
+async def passing(
+    ovn: World, sender: Place = RED_1, receiver: Place = RED_2, *, replies: bool = False
+) -> list[str]:
+    """Return the ``SERVICES`` whose first packets arrive, or else whose ``replies`` do."""
+    passed = []
+    for text in SERVICES:
+        rule = parse_rule(text)
+        port = rule.ports[0] if rule.ports else 0
+        datagram = Datagram(NICS[sender].address, NICS[receiver].address, rule.protocol)
+        if replies:
+            opens = rule.protocol is not IpProtocol.TCP
+            datagram = replace(datagram, source_port=port, opens=opens)
+        else:
+            datagram = replace(datagram, port=port)
+        if await ovn.send(sender, NICS[sender], Packet(NICS[receiver].mac, datagram=datagram)):
+            passed.append(text)
+    return passed

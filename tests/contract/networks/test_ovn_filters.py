@@ -28,7 +28,7 @@ from controlplane.features.ovn.wiring import (
     difference,
 )
 from shared.errors import Unavailable
-from shared.parts.firewall import ALLOW_ALL, FirewallRule, IpProtocol, parse_rule
+from shared.parts.firewall import ALLOW_ALL, IpProtocol
 from tests.contract.networks.ovn_cases import (
     BLUE_1,
     BLUE_2,
@@ -36,16 +36,17 @@ from tests.contract.networks.ovn_cases import (
     RED,
     RED_1,
     RED_2,
+    SERVICES,
     TWO_NODES,
     connected,
+    group,
+    passing,
     reached,
     taken_in,
     wiring,
 )
 from tests.contract.networks.ovn_worlds import SimulatedWorld, World, real_world
 from tests.lab.commands import run
-
-SERVICES = ("tcp:22", "tcp:7999", "tcp:8000", "tcp:8080", "tcp:8081", "udp:22", "ping", "icmp")
 
 
 @pytest.fixture(params=["simulated", pytest.param("real", marks=pytest.mark.long)])
@@ -55,33 +56,6 @@ async def ovn(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[W
         return
     async with real_world(tmp_path) as world:
         yield world
-
-
-def rules(*texts: str) -> tuple[FirewallRule, ...]:
-    return tuple(map(parse_rule, texts))
-
-
-def group(member: Place, *inbound: str, outbound: tuple[str, ...] = ("any",)) -> Filter:
-    return Filter(members=(member.port,), inbound=rules(*inbound), outbound=rules(*outbound))
-
-
-async def passing(
-    ovn: World, sender: Place = RED_1, receiver: Place = RED_2, *, replies: bool = False
-) -> list[str]:
-    """Return the ``SERVICES`` whose first packets arrive, or else whose ``replies`` do."""
-    passed = []
-    for text in SERVICES:
-        rule = parse_rule(text)
-        port = rule.ports[0] if rule.ports else 0
-        datagram = Datagram(NICS[sender].address, NICS[receiver].address, rule.protocol)
-        if replies:
-            opens = rule.protocol is not IpProtocol.TCP
-            datagram = replace(datagram, source_port=port, opens=opens)
-        else:
-            datagram = replace(datagram, port=port)
-        if await ovn.send(sender, NICS[sender], Packet(NICS[receiver].mac, datagram=datagram)):
-            passed.append(text)
-    return passed
 
 
 @pytest.mark.parametrize("ovn", ["simulated", "real"], indirect=True)

@@ -10,9 +10,16 @@ from pathlib import Path
 import pytest
 
 from controlplane.features.ovn.wiring import Rewiring
-from tests.contract.networks.ovn_cases import BLUE_2, LIMIT_S, RED_2, connected, taken_in
+from tests.contract.networks.ovn_cases import (
+    BLUE_2,
+    LIMIT_S,
+    RED_2,
+    connected,
+    group,
+    passing,
+    taken_in,
+)
 from tests.contract.networks.ovn_worlds import real_world
-from tests.contract.networks.test_ovn_filters import group, passing
 
 # For each request. A node that asks for its rows in several rounds then needs more than the two
 # seconds for which it keeps its old flows.
