@@ -1,7 +1,7 @@
 """Makes libvirt's persistent definitions survive a power loss. Blocks.
 
 A definition tells which file a guest last wrote to. libvirt flushes a new one, but not the rename
-that puts it in place, so the previous one can come back for up to 30 seconds.
+that puts it in place, so the previous one can come back for up to 30 seconds. So can a deleted one.
 """
 
 from __future__ import annotations

@@ -366,6 +366,7 @@ def undefine(connection: libvirt.virConnect, name: str, generation: int) -> None
     # Both wait for libvirt's lock: after a start that came first, the guest runs undefined.
     if find_domain(connection, name) is not None:
         raise HypervisorError(f"domain {name!r} started while it was being undefined")
+    flush_definitions()
 
 
 def start(domain: libvirt.virDomain) -> None:

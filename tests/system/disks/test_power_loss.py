@@ -147,6 +147,15 @@ def test_revert(story: Story) -> None:
     assert story.last_block() == written
 
 
+def test_deletion(story: Story) -> None:
+    story.create()
+    vm_id = story.cluster.api.vm("db").id
+    story.run("vm rm db --yes")
+    story.lose_power()
+    for node in story.cluster.lab.nodes:
+        assert not node.inside(f"/etc/libvirt/qemu/{vm_id}.xml").exists()
+
+
 def test_clone(story: Story) -> None:
     story.create()
     written = story.rest()
