@@ -303,7 +303,7 @@ class RenewCertificate(Struct, frozen=True, kw_only=True, tag="renew_certificate
         admission = known or Admission(
             id=self.name, address=self.address, approved=True, created_at=transaction.now
         )
-        shown, enrolment = _serial_and_enrolment(self.shown)
+        shown, enrolment = serial_and_enrolment(self.shown)
         # A restored record may be older than the certificate, whose number must not fall.
         if enrolment > admission.enrolment and has_level(transaction, REVIEW_LEVEL):
             admission = replace(admission, enrolment=enrolment)
@@ -321,7 +321,7 @@ def refusal_of(admission: Admission | None, shown: str) -> str | None:
     """
     if admission is None:
         return None
-    serial, enrolment = _serial_and_enrolment(shown)
+    serial, enrolment = serial_and_enrolment(shown)
     if serial in admission.serials or (admission.is_restored and enrolment >= admission.enrolment):
         return None
     if admission.revoked_at is not None:
@@ -336,7 +336,7 @@ def refusal_of(admission: Admission | None, shown: str) -> str | None:
     )
 
 
-def _serial_and_enrolment(shown: str) -> tuple[str, int]:
+def serial_and_enrolment(shown: str) -> tuple[str, int]:
     serial, _, enrolment = shown.partition("/")
     return serial, int(enrolment or 0)
 

@@ -16,6 +16,7 @@ from controlplane.commands.node.admission import (
     RevokeNode,
     WithdrawJoinToken,
     refusal_of,
+    serial_and_enrolment,
 )
 from controlplane.crypto import tokens
 from controlplane.crypto.issuer import CertificateIssuer, NodePlan
@@ -161,13 +162,14 @@ async def renew(context: Context, name: str, serial: str, renewal: Renewal) -> I
             expires_at=plan.expires_at,
         )
     )
-    return _issue(context, name, plan)
+    # Until the upgrade is finalized, a restored record cannot store the certificate's number.
+    return _issue(context, name, plan, at_least=serial_and_enrolment(serial)[1])
 
 
-def _issue(context: Context, name: str, plan: NodePlan) -> Issued:
+def _issue(context: Context, name: str, plan: NodePlan, at_least: int = 0) -> Issued:
     """A certificate that was revoked since its commit must not get the next enrolment's number."""
     known = context.state.admissions[name].record
-    enrolment = known.enrolment if plan.serial_text in known.serials else 0
+    enrolment = max(known.enrolment, at_least) if plan.serial_text in known.serials else 0
     return issuer_of(context).issue(name, plan, enrolment)
 
 
