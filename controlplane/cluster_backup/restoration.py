@@ -39,6 +39,7 @@ from shared.records.clouds import Cloud
 from shared.records.cluster import Cluster
 from shared.records.coordination import Applied
 from shared.records.deleted import Deleted
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.history_entries import AuditRecord, Event, FinishedOperation, HistoryEntry
 from shared.records.identity import LoginLink, Session
 from shared.records.imports import Import, is_import_id
@@ -119,6 +120,7 @@ class _RestorationBuilder:
         self._following: set[str] = set()
         self._nodes: list[str] = []
         self._vms = 0
+        self._last_key = 0
 
     def take(self, key: str, value: bytes) -> None:
         try:
@@ -162,6 +164,9 @@ class _RestorationBuilder:
                     record, approved=True, key_sha256="", serials=(), expires_at=None, token=""
                 )
                 self._puts.append(Put(key, pack(kept)))
+        elif isinstance(record, TenantKey):
+            self._last_key = max(self._last_key, record.number)
+            self._puts.append(Put(key, value))
         elif isinstance(record, Cloud):
             # The original cluster may still be running, as in a drill, and has the same instances.
             self._puts.append(Put(key, pack(replace(record, read_only=True))))
@@ -246,6 +251,7 @@ class _RestorationBuilder:
                 earlier=() if before is None else before.gaps[-EARLIER_GAPS_MAX:],
                 as_of=as_of if self._cluster.schema_level >= REVIEW_LEVEL else None,
             ),
+            backed_up_keys=self._last_key,
             clock_doubt=None,
             shutdown=None,
         )

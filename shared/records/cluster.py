@@ -34,9 +34,10 @@ from shared.parts.restores import ClockDoubt, Restored
 class Cluster(Record, frozen=True, kw_only=True):
     """The cluster's singleton record. ``epoch`` changes with every restore of etcd.
 
-    ``backed_up_at``: the moment of the last backup, downloaded or in a target. ``ovn`` is set while
-    there are overlay networks. ``node_lost_at``: when a node was last proven off. ``cell_name`` and
-    ``cell_labels`` are what rules read as ``cell`` while the cluster is in no federation.
+    ``backed_up_at``: the moment of the last backup, downloaded or in a target. A backup has all
+    tenant keys up to the number ``backed_up_keys``. ``ovn`` is set while there are overlay
+    networks. ``node_lost_at``: when a node was last proven off. ``cell_name`` and ``cell_labels``
+    are what rules read as ``cell`` while the cluster is in no federation.
     """
 
     cell: str
@@ -52,6 +53,7 @@ class Cluster(Record, frozen=True, kw_only=True):
     audit: AuditSettings = AuditSettings()
     backups: BackupSlots = BackupSlots()
     backed_up_at: datetime | None = None
+    backed_up_keys: int = 0
     ovn: OvnService | None = None
     proxy: ProxySettings = ProxySettings()
     requests: RequestLimits = RequestLimits()

@@ -89,21 +89,32 @@ class RecordStoreRepair(Struct, frozen=True, kw_only=True, tag="record_store_rep
         return cluster.id
 
 
+def note_backup(transaction: Transaction, cluster: Cluster, at: datetime, keys: int) -> None:
+    """Record a backup of the control plane that has the tenant keys up to the number ``keys``."""
+    known = cluster.backed_up_at
+    # A date in the future is from a wrong clock, and would hide that backups are overdue.
+    newest = known if known is not None and at <= known <= transaction.now else at
+    noted = replace(cluster, backed_up_at=newest, backed_up_keys=max(keys, cluster.backed_up_keys))
+    if noted != cluster:
+        transaction.put(noted)
+
+
 class RecordBackup(Struct, frozen=True, kw_only=True, tag="record_backup"):
     """Records that somebody has downloaded a whole backup, made at ``at``.
 
-    Does nothing before the upgrade is finalized: the previous release would drop the date.
+    It has the tenant keys up to the number ``keys``. Does nothing before the upgrade is finalized:
+    the previous release would drop the date.
     """
 
     at: datetime
+    keys: int = 0
     by: Author
 
     def decide(self, transaction: Transaction) -> None:
         cluster = transaction.cluster()
         if cluster is None or cluster.schema_level < HARDWARE_LEVEL:
             return
-        if cluster.backed_up_at is None or cluster.backed_up_at < self.at:
-            transaction.put(replace(cluster, backed_up_at=self.at))
+        note_backup(transaction, cluster, self.at, self.keys)
         transaction.audit("cluster.backup", cluster.id, self.by)
         transaction.event("cluster.backed_up", cluster.id, self.by)
 

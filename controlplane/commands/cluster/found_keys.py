@@ -5,6 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.resources.disk_keys import last_key_number
 from controlplane.commands.transaction import Author, Transaction
 from shared.records.encryption.tenant_keys import ServerStatus, TenantKey
 from shared.records.identity import Tenant
@@ -21,7 +22,8 @@ class RecoverKey(Struct, frozen=True, kw_only=True):
         if is_news(self.key, known):
             found = replace(self.key, updated_at=transaction.now, status=ServerStatus())
             found = replace(found, tenant=(known or found).tenant, destruction=None)
-            transaction.put(found)
+            number = known.number if known else last_key_number(transaction) + 1
+            transaction.put(replace(found, number=number))
             transaction.event(
                 "tenant.key_recovered", found.tenant, self.by, tenant=found.tenant, key=found.id
             )

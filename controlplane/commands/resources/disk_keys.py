@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
-from datetime import datetime, timedelta
+from datetime import timedelta
 from typing import Protocol, TypeVar
 
 from msgspec.structs import replace
@@ -42,20 +42,24 @@ def key_for_new_disk(transaction: Transaction, tenant: str) -> str:
             "the tenant's key is scheduled for destruction, so no disk can be created: cancel "
             "that first (novacron tenant key restore)"
         )
-    if why := backup_hold(transaction, tenant, transaction.now):
+    if why := backup_hold(transaction, tenant):
         raise StateConflict(why)
     return "" if key is None else key.id
 
 
-def backup_hold(records: RecordView, tenant: str, now: datetime) -> str:
+def last_key_number(records: RecordView) -> int:
+    """Return the number of the newest key. A backup that begins afterwards has all up to it."""
+    return max((key.number for key in records.all_of(TenantKey)), default=0)
+
+
+def is_in_backup(cluster: Cluster | None, key: TenantKey) -> bool:
+    return cluster is not None and key.number <= cluster.backed_up_keys
+
+
+def backup_hold(records: RecordView, tenant: str) -> str:
     """Return why a tenant's new disks wait for a backup of their key; empty if they do not."""
-    key, cluster = tenant_key(records, tenant), records.cluster()
-    # A creation in the future is from a wrong clock, and no backup could follow it.
-    if key is None or cluster is None or key.without_backup or now < key.created_at:
-        return ""
-    # A backup has the date of its predecessor, not its own.
-    backups = (cluster.backed_up_at, cluster.restored and cluster.restored.backup_at)
-    if any(at and at > key.created_at for at in backups):
+    key = tenant_key(records, tenant)
+    if key is None or key.without_backup or is_in_backup(records.cluster(), key):
         return ""
     return (
         "no backup of the control plane has the tenant's key yet, and a disk would be lost with "

@@ -45,7 +45,7 @@ _FIELDS: dict[type[Struct], str] = {
     # Written by the backup itself.
     BackupTarget: """control_plane_at control_plane_newest_at control_plane_interval_s
         free_bytes problem disks copy""",
-    Cluster: "backed_up_at ovn balancer node_lost_at",
+    Cluster: "backed_up_at backed_up_keys ovn balancer node_lost_at",
     # Reported again by nodes, vaults, clouds and cells.
     VmStatus: """generation attempt power_seen observed_revision answered_request addresses
         conditions crashes not_before fault failed_on locked_since backup program start_order

@@ -5,10 +5,11 @@ from __future__ import annotations
 import logging
 from collections.abc import AsyncGenerator
 from contextlib import aclosing
-from datetime import datetime
 
 from controlplane.cluster_backup.take import take
 from controlplane.commands.cluster.cluster import RecordBackup
+from controlplane.commands.record_view import RecordView
+from controlplane.commands.resources.disk_keys import last_key_number
 from controlplane.ports.ledger import LedgerReader
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.scope import needs
@@ -29,18 +30,19 @@ async def back_up(context: Context, principal: Principal) -> AsyncGenerator[byte
     now = context.clock.now()
     files = context.ports[LedgerReader].recent_files
     pieces = take(context.store, context.history, cluster, context.version, now, files)
-    return _recorded(context, principal, pieces, now)
+    keys = last_key_number(RecordView(context.state))
+    return _recorded(context, pieces, RecordBackup(at=now, keys=keys, by=principal.author))
 
 
 async def _recorded(
-    context: Context, principal: Principal, pieces: AsyncGenerator[bytes], at: datetime
+    context: Context, pieces: AsyncGenerator[bytes], made: RecordBackup
 ) -> AsyncGenerator[bytes]:
     """Yield all pieces, then record the backup: whoever asks for more has taken the last one."""
     async with aclosing(pieces):
         async for piece in pieces:
             yield piece
     try:
-        await context.execute(RecordBackup(at=at, by=principal.author))
+        await context.execute(made)
     except NovacronError as error:
         # The backup is whole all the same, also one that is taken because there is no leader.
-        log.warning("the backup of %s is not recorded: %s", at, error)
+        log.warning("the backup of %s is not recorded: %s", made.at, error)

@@ -12,6 +12,7 @@ from controlplane.features.encryption.reconcilers import CACHE_S, POLL_S
 from controlplane.features.encryption.schemas import EncryptionOrder, KeyRequest, NewKey
 from controlplane.features.encryption.services import keys as services
 from controlplane.features.encryption.services.conversion import encrypt_vm
+from controlplane.services.cluster.backups import back_up
 from controlplane.services.context import Scope
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.identity.tenants import TENANTS, NewTenant
@@ -144,6 +145,26 @@ def test_restored_control_plane_gets_a_later_key_back_from_a_node(
             for action in (VmAction.STOP, VmAction.START):
                 await bench.call(act_on_vm, name, action)
         assert bench.vm("old").status.encrypted_disks == ("root", "data")
+
+    run(story)
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+def test_new_disk_waits_for_a_backup_that_has_its_key(is_restored: bool) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        earlier = await bench.call(back_up)
+        await bench.call(services.create_key, "default", NewKey())
+        assert [piece async for piece in earlier]
+        with pytest.raises(StateConflict, match="no backup"):
+            await bench.create("db")
+
+        if is_restored:
+            await bench.back_up()
+            await bench.restore()
+        else:
+            assert [piece async for piece in await bench.call(back_up)]
+
+        assert (await bench.create("db")).disks.keys
 
     run(story)
 

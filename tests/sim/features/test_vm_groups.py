@@ -284,7 +284,7 @@ def test_no_member_goes_while_its_successor_waits_for_a_backup_of_the_key(event:
         assert [vm.id for vm in bench.members()] == before
         assert "cluster backup" in bench.group.status.problem
 
-        backup = RecordBackup(at=bench.cluster.context().clock.now(), by=ADMIN.author)
+        backup = RecordBackup(at=bench.cluster.context().clock.now(), keys=1, by=ADMIN.author)
         await bench.cluster.context().execute(backup)
         await bench.until(lambda: leaving(bench))
         await bench.until_updated()

@@ -121,6 +121,7 @@ CLUSTER = Cluster(
     audit=AuditSettings(keep_days=4000),
     backups=BackupSlots(from_node=3, into_vault=4),
     backed_up_at=AT,
+    backed_up_keys=3,
     node_lost_at=AT,
     cell_name="rome",
     cell_labels={"region": "eu"},

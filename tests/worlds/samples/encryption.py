@@ -21,6 +21,7 @@ ENCRYPTION = (
         created_at=AT,
         updated_at=AT,
         version=2,
+        number=3,
         fingerprint="5e1f",
         key_id="k1",
         secret=b"token",

@@ -7,16 +7,21 @@ from datetime import datetime
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.cluster import note_backup
 from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from shared.records.backups import BackupTarget
 
 
 class RecordOwnBackup(Struct, frozen=True, kw_only=True):
-    """Records that a target has a backup of the control plane, made at ``at``."""
+    """Records that a target has a backup of the control plane, made at ``at``.
+
+    It has the tenant keys up to the number ``keys``.
+    """
 
     target_id: str
     at: datetime
+    keys: int
     is_daily: bool
     interval_s: int
 
@@ -31,6 +36,4 @@ class RecordOwnBackup(Struct, frozen=True, kw_only=True):
                 target, control_plane_newest_at=self.at, control_plane_interval_s=self.interval_s
             )
         transaction.put(target)
-        # A date in the future is from a wrong clock, and would hide that backups are overdue.
-        if cluster.backed_up_at is None or not self.at <= cluster.backed_up_at <= transaction.now:
-            transaction.put(replace(cluster, backed_up_at=self.at))
+        note_backup(transaction, cluster, self.at, self.keys)

@@ -22,6 +22,8 @@ from pathlib import Path
 from msgspec import Struct
 
 from controlplane.commands.guard.holds import Hold, HoldCause
+from controlplane.commands.record_view import RecordView
+from controlplane.commands.resources.disk_keys import last_key_number
 from controlplane.features.backups.commands.own_backups import RecordOwnBackup
 from controlplane.features.backups.record_changes import calls_for_backup, is_revocation
 from controlplane.reconcilers.loop import run_periodically
@@ -125,6 +127,7 @@ class BackUpControlPlane:
         self._daily_again_s |= dict.fromkeys(daily, began_s + RETRY_S)
         # Before the records are read, so that a change during the backup causes another one.
         self._current |= {target.id for target in targets}
+        keys = last_key_number(RecordView(state))
         try:
             files = await self._files(cluster, now)
         except NovacronError as error:
@@ -142,7 +145,11 @@ class BackUpControlPlane:
         async with asyncio.TaskGroup() as tasks:
             for target in targets:
                 made = RecordOwnBackup(
-                    target_id=target.id, at=now, is_daily=target.id in daily, interval_s=interval_s
+                    target_id=target.id,
+                    at=now,
+                    keys=keys,
+                    is_daily=target.id in daily,
+                    interval_s=interval_s,
                 )
                 tasks.create_task(self._store(target, files, made))
 

@@ -132,8 +132,8 @@ async def _boot(context: StepContext) -> Outcome:
             raise StepFailed(
                 problem("trial_failed", "timed out creating a test VM from the backup")
             )
-        trial, now = await _trial(context, journal), context.parts.clock.now()
-        if why := backup_hold(RecordView(context.state), trial.vm.tenant, now):
+        trial = await _trial(context, journal)
+        if why := backup_hold(RecordView(context.state), trial.vm.tenant):
             raise StepFailed(problem("trial_failed", f"cannot create a test VM: {why}"))
         return Writes(make_trial(trial))
     restore = context.state.find(Operation, journal.restore)

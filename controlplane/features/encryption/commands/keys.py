@@ -9,7 +9,12 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from controlplane.commands.record_view import RecordView
-from controlplane.commands.resources.disk_keys import is_confirmed, schedule_destruction, tenant_key
+from controlplane.commands.resources.disk_keys import (
+    is_confirmed,
+    last_key_number,
+    schedule_destruction,
+    tenant_key,
+)
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
@@ -42,7 +47,8 @@ class CreateTenantKey(Struct, frozen=True, kw_only=True, tag="create_tenant_key"
 
     def decide(self, transaction: Transaction) -> str:
         check_new_key(transaction, self.key.tenant)
-        key = replace(self.key, created_at=transaction.now, updated_at=transaction.now)
+        now, number = transaction.now, last_key_number(transaction) + 1
+        key = replace(self.key, created_at=now, updated_at=now, number=number)
         return _write(transaction, key, "create", "created", self.by)
 
 

@@ -8,7 +8,7 @@ import ssl
 from msgspec.structs import replace
 
 from controlplane.commands.record_view import RecordView
-from controlplane.commands.resources.disk_keys import DESTRUCTION_DELAY, is_confirmed
+from controlplane.commands.resources.disk_keys import DESTRUCTION_DELAY, is_confirmed, is_in_backup
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.crypto.encryption import (
     KEY_BYTES,
@@ -201,7 +201,8 @@ def _server_view(server: KeyServer, status: ServerStatus) -> KeyServerView:
 
 def is_backed_up(state: ClusterState, key: TenantKey) -> bool:
     cluster = state.cluster()
-    return bool(cluster and cluster.backed_up_at and cluster.backed_up_at > key.updated_at)
+    at = cluster.backed_up_at if cluster else None
+    return is_in_backup(cluster, key) and at is not None and at > key.updated_at
 
 
 def tenant_name(state: ClusterState, key: TenantKey) -> str:

@@ -156,7 +156,7 @@ class MaintainGroups:
             needs_disk = bool(vm and vm.member and vm.member.version != group.current.number)
         if not (needs_disk and group.current.spec.disks):
             return ""
-        return backup_hold(RecordView(state), group.tenant, self._term.clock.now())
+        return backup_hold(RecordView(state), group.tenant)
 
     async def _add(self, group: VmGroup, step: Step, around: Surroundings, planner: Planner) -> str:
         """Add a member; return why that is not possible."""

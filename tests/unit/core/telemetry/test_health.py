@@ -381,7 +381,8 @@ async def test_backup_figure_shows_the_latest_recorded_backup() -> None:
     assert "novacron_backup_timestamp_seconds" not in world.health.tables, "0.4 may still lead"
     world.state.put(cluster, 1)
     assert await world.value("backup_timestamp_seconds") == BORN.timestamp()
-    for days in (3, 2):
+    world.clock.at = BORN + timedelta(days=4)
+    for days in (9, 3, 2):  # the first is from a wrong clock
         world.apply(RecordBackup(at=BORN + timedelta(days=days), by=LEADER))
     last = BORN + timedelta(days=3)
     assert await world.value("backup_timestamp_seconds") == last.timestamp()

@@ -9,8 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.cluster.cluster import RecordBackup
 from controlplane.commands.cluster.found_keys import RecoverKey
 from controlplane.commands.cluster.recover_volume import RecoverVolume
+from controlplane.commands.record_view import RecordView
+from controlplane.commands.resources.disk_keys import last_key_number
 from controlplane.commands.upgrade import TOPOLOGY_LEVEL
 from controlplane.commands.vm.reports import ObserveVm
 from controlplane.crypto.encryption import tenant_secret
@@ -19,7 +22,7 @@ from controlplane.features.encryption.port import KeyServers
 from shared.errors import StateConflict
 from shared.journals.peers import Counterpart, Transit, TransitStage
 from shared.messages.protocol import VmReport
-from shared.model import ObservedPower, Record, Vm
+from shared.model import DEFAULT_TENANT, ObservedPower, Record, Vm
 from shared.parts.attachments import DiskState, VmSnapshot
 from shared.parts.deletion import Deletion
 from shared.parts.disk_moves import DiskMove
@@ -292,28 +295,43 @@ async def test_deleting_a_tenant_schedules_its_key_which_its_id_still_finds(
     await world.call(f"GET tenants/{red}/key", status=404)
 
 
+@pytest.mark.parametrize("clock_off_s", [-3600, 0, 3600])
 @pytest.mark.parametrize(
-    ("backup_s", "restored_s", "now_s", "status"),
+    ("events", "status"),
     [
-        pytest.param(None, None, 9, 409, id="no backup"),
-        pytest.param(-1, None, 9, 409, id="older backup"),
-        pytest.param(1, None, 9, 201, id="newer backup"),
-        pytest.param(-1, 1, 9, 201, id="restored from a newer backup"),
-        pytest.param(-2, -1, 9, 409, id="key recovered from a node"),
-        pytest.param(-9, None, -5, 201, id="created under a wrong clock"),
+        ("create", 409),
+        ("back_up create", 409),
+        ("create back_up", 201),
+        ("begin_backup create end_backup", 409),
+        ("begin_backup create back_up end_backup", 201),
+        ("other back_up create", 409),
+        ("other back_up recover", 409),
+        ("other back_up recover back_up", 201),
+        ("create back_up recover", 201),
     ],
 )
-async def test_new_disks_wait_for_a_backup_of_their_key(
-    world: KeyWorld, backup_s, restored_s, now_s, status
+async def test_new_disks_wait_for_a_backup_of_their_key_whatever_the_clock_says(
+    world: KeyWorld, events: str, status: int, clock_off_s: int
 ) -> None:
-    await world.call(f"POST {KEY}", {})
-
-    def after(seconds):
-        return None if seconds is None else world.stored.created_at + timedelta(seconds=seconds)
-
-    world.clock.at = after(now_s)
-    restored = restored_s and Restored(at=after(5), backup_at=after(restored_s), recovering=False)
-    world.put(world.state.cluster(), backed_up_at=after(backup_s), restored=restored)
+    for event in events.split():
+        if event in ("begin_backup", "back_up"):
+            keys = last_key_number(RecordView(world.state))
+            made = RecordBackup(at=world.clock.now(), keys=keys, by=SYSTEM)
+        if event == "begin_backup":
+            begun = made
+        elif event in ("back_up", "end_backup"):
+            world.apply(made if event == "back_up" else begun)
+        elif event == "create":
+            await world.call(f"POST {KEY}", {})
+        elif event == "other":
+            await world.call("POST tenants", {"name": "red"})
+            await world.call("POST tenants/red/key", {})
+        else:
+            key = replace(world.stored, version=2)
+            if key.tenant != DEFAULT_TENANT:
+                key = replace(key, id="disk-key-z", tenant=DEFAULT_TENANT)
+            world.apply(RecoverKey(key=key, by=SYSTEM))
+        world.clock.at += timedelta(seconds=clock_off_s)
 
     await world.call("POST volumes", {"name": "v", "size_gib": 1}, status)
 
@@ -324,7 +342,7 @@ async def test_doctor_fails_while_disks_depend_on_a_key_without_a_backup(world: 
     assert await world.findings() == {"key_not_backed_up": "warning"}
     await world.vm("db")
     assert await world.findings() == {"key_not_backed_up": "failed"}
-    world.put(world.state.cluster(), backed_up_at=world.clock.now())
+    world.apply(RecordBackup(at=world.clock.now(), keys=1, by=SYSTEM))
     assert await world.findings() == {}
     await world.call(f"PATCH {KEY}", KMS)
     assert await world.findings() == {"key_not_backed_up": "failed"}

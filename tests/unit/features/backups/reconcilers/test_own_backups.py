@@ -15,6 +15,7 @@ from controlplane.features.backups.reconcilers.own_backups import KEEP_ALL, rete
 from shared.errors import StoreUnavailable
 from shared.messages.vault import FileRetention, VaultRequest
 from shared.records.backups import BackupTarget
+from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.identity import ApiKey
 from tests.worlds.api.world import BORN
 from tests.worlds.features.backup_world import is_away
@@ -102,6 +103,22 @@ async def test_endless_revocations_cause_three_backups_and_then_one_in_each_inte
         await it.run()
         minutes += [minute] * (len(it.sent()) - before)
     assert minutes == [0, 1, 2, 12, 24, 36]
+
+
+async def test_a_tenant_key_counts_as_backed_up_by_the_backup_that_begins_after_it(
+    it: OwnBackups,
+) -> None:
+    at = it.world.clock.now()
+    key = TenantKey(id="disk-key-1", tenant="default", created_at=at, updated_at=at, fingerprint="")
+
+    def create_once(_: VaultRequest) -> None:
+        if len(it.sent()) == 1:
+            it.world.state.put(key, it.world.state.revision)
+
+    it.vault.refuses = create_once
+    for backed_up in (0, 1):
+        await it.run()
+        assert it.world.state.cluster().backed_up_keys == backed_up
 
 
 async def test_a_change_during_a_backup_causes_another(it: OwnBackups) -> None:
