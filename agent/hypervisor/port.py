@@ -353,6 +353,10 @@ class Hypervisor(Protocol):
         """
         ...
 
+    async def flush_definitions(self) -> None:
+        """Keep a power loss from bringing back a domain that a migration has undefined."""
+        ...
+
     async def foreign_domains(self) -> tuple[ForeignDomain, ...]:
         """Describe each domain that could be adopted, sorted by name; slow."""
         ...

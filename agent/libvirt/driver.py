@@ -46,6 +46,7 @@ from agent.libvirt.domains import lifecycle as libvirt_domains
 from agent.libvirt.domains import reboot_ends
 from agent.libvirt.domains.autostarts import forbid_autostart
 from agent.libvirt.domains.consoles import LibvirtConsoles
+from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.guest_agents import LibvirtGuestAgents
 from agent.libvirt.domains.internal import is_internal
 from agent.libvirt.domains.samples import SampleReader, read_samples
@@ -337,6 +338,9 @@ class LibvirtDriver:
             return
         # Also when the domain does not exist: an earlier call may have ended between the two steps.
         await self.delete_console_log(name)
+
+    async def flush_definitions(self) -> None:
+        await self._link.act(lambda _: flush_definitions())
 
     async def ensure_volume(
         self, pool: str, volume: str, size_gib: int, *, make: bool = True, key: str = ""

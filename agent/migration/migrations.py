@@ -446,6 +446,7 @@ class Migrations:
                 return await self._report(desired, order)
             await self._hypervisor.undefine(name, domain.generation, keep_log=True)
         else:
+            await self._hypervisor.flush_definitions()
             await delete_seed(self._hypervisor, desired, order.source_generation)
         await delete_copies(self._hypervisor, desired, order, self._disks)
         if order.purge:

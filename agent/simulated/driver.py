@@ -227,6 +227,10 @@ class SimulatedDriver:
 
         await self._call("undefine", name, undefine)
 
+    async def flush_definitions(self) -> None:
+        self._check_libvirtd()
+        self._state.unflushed_removals.clear()
+
     async def ensure_volume(
         self, pool: str, volume: str, size_gib: int, *, make: bool = True, key: str = ""
     ) -> None:

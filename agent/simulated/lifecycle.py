@@ -101,6 +101,7 @@ def start(state: SimulatedNodeState, domain: SimulatedDomain) -> None:
 def undefine(state: SimulatedNodeState, name: str, generation: int) -> None:
     domain = state.domains.get(name)
     state.storage.helpers.pop(name, None)
+    state.unflushed_removals.clear()
     if domain is None:
         return
     check_generation(domain, generation)

@@ -190,9 +190,9 @@ class SimulatedMigration:
 
     def _confirm(self) -> None:
         """Undefine the domain on the source; one with UEFI variables is kept."""
-        total_s = asyncio.get_running_loop().time() - self.began_s
+        now_s = asyncio.get_running_loop().time()
         self._source.figures[self._domain.name] = MigrationFigures(
-            total_ms=round(total_s * 1000),
+            total_ms=round((now_s - self.began_s) * 1000),
             downtime_ms=max(round(self._fabric.times.switch_s * 1000), self._paused_ms),
             transferred_bytes=self._outgoing.definition.spec.memory_mib * MIB,
         )
@@ -202,6 +202,7 @@ class SimulatedMigration:
             self._domain.end(ObservedPower.STOPPED)
         else:
             self._source.forget(self._domain)
+            self._source.unflushed_removals[self._domain.name] = self._domain, now_s
         self._source.migration_logs.add(self._domain.name)
 
     def _reachable(self, again: Callable[[], None]) -> bool:

@@ -121,6 +121,8 @@ class SimulatedNodeState:
         self.migrated_away: dict[str, bool] = {}
         # The domains whose log ends with a migration.
         self.migration_logs: set[str] = set()
+        # The domains that migrations have undefined since the last flush, each with its time.
+        self.unflushed_removals: dict[str, tuple[SimulatedDomain, float]] = {}
         self.backups: dict[str, OpenBackup] = {}
         self.captures: dict[str, OpenCapture] = {}
         self.memory_jobs: dict[str, MemoryJob] = {}

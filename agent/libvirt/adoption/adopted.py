@@ -15,6 +15,7 @@ from lxml import etree
 
 from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.connection import UNREADABLE, LibvirtLink
+from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.hung import xml_of
 from agent.libvirt.domains.lifecycle import (
     check_generation,
@@ -99,6 +100,7 @@ class AdoptedDomains:
             xml = xml_of(domain, _DEFINED)
             if self._written.get(name) == xml:
                 return
+            flush_definitions()  # as after a migration, whose source has deleted its own
             self._directory.mkdir(mode=_DIRECTORY_MODE, exist_ok=True)
             durable_files.replace(_file(self._directory, name), xml.encode(), _FILE_MODE)
             self._written[name] = xml
@@ -135,6 +137,7 @@ def _define_again(domain: libvirt.virDomain) -> None:
     attributes, prefixes = read_attributes(domain), {METADATA_PREFIX: METADATA_NAMESPACE}
     etree.SubElement(metadata, METADATA_TAG, attributes, nsmap=prefixes)
     domain.connect().defineXMLFlags(etree.tostring(root, encoding="unicode"), 0)
+    flush_definitions()
 
 
 def _disable_autostart(domain: libvirt.virDomain) -> None:
@@ -144,4 +147,5 @@ def _disable_autostart(domain: libvirt.virDomain) -> None:
     """
     write_metadata(domain, {**read_attributes(domain), AUTOSTART: "yes"})
     domain.setAutostart(0)
+    flush_definitions()
     log.warning("%s: autostart was disabled again: only NovaCron starts VMs", domain.name())

@@ -19,6 +19,7 @@ from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.connection import LibvirtLink
 from agent.libvirt.definitions.layouts import LayOut
 from agent.libvirt.disks.backups import end_helper
+from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.lifecycle import (
     end_reboot,
     find_domain,
@@ -183,6 +184,7 @@ def _let_go(
         write_metadata(domain, None)
         if bool(domain.autostart()) is not autostart:
             domain.setAutostart(int(autostart))
+            flush_definitions()
     except libvirt.libvirtError as error:
         raise HypervisorUnavailable(f"its release has to be repeated: {error}") from error
 

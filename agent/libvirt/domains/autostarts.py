@@ -8,6 +8,7 @@ import logging
 import libvirt
 
 from agent.libvirt.connection import LibvirtLink
+from agent.libvirt.domains.flushing import flush_definitions
 from agent.libvirt.domains.lifecycle import metadata_of
 from shared.errors import HypervisorError
 
@@ -39,5 +40,6 @@ def turn_off(connection: libvirt.virConnect) -> tuple[str, ...]:
         metadata = metadata_of(domain)
         if metadata is not None and metadata.vm_id == domain.name():
             domain.setAutostart(0)
+            flush_definitions()
             changed.append(domain.name())
     return tuple(changed)

@@ -1,7 +1,8 @@
 """Makes libvirt's persistent definitions survive a power loss. Blocks.
 
 A definition tells which file a guest last wrote to. libvirt flushes a new one, but not the rename
-that puts it in place, so the previous one can come back for up to 30 seconds. So can a deleted one.
+that puts it in place, so the previous one can come back for up to 30 seconds. So can a deleted one,
+and a domain's autostart.
 """
 
 from __future__ import annotations
@@ -13,6 +14,7 @@ from shared.errors import HypervisorError
 from shared.runtime.durable_files import sync_directory
 
 DEFINITIONS = Path("/etc/libvirt/qemu")
+AUTOSTARTS = DEFINITIONS / "autostart"
 
 
 def flush_definitions() -> None:
@@ -20,6 +22,8 @@ def flush_definitions() -> None:
     try:
         try:
             sync_directory(DEFINITIONS)
+            if AUTOSTARTS.exists():
+                sync_directory(AUTOSTARTS)
         except (PermissionError, FileNotFoundError):  # Only root may read it on some systems.
             _sync_file_system(DEFINITIONS.parents[1])
     except OSError as error:

@@ -357,6 +357,7 @@ def put_definition(connection: libvirt.virConnect, xml: str) -> None:
 def undefine(connection: libvirt.virConnect, name: str, generation: int) -> None:
     domain = find_domain(connection, name)
     if domain is None:
+        flush_definitions()  # An earlier call may have ended before its flush.
         return
     check_generation(domain, name, generation)
     destroy_crashed(domain)

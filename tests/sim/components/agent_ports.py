@@ -306,6 +306,10 @@ class ProcessHypervisor:
         self._process.check()
         return await self._libvirtd.armed_reboots()
 
+    async def flush_definitions(self) -> None:
+        self._process.check()
+        await self._libvirtd.flush_definitions()
+
     async def reset(self, name: str, generation: int) -> None:
         self._tell(Restarting, name, generation)
         await self._calls.command(lambda driver: driver.reset(name, generation))

@@ -294,6 +294,10 @@ class Libvirtd:
         self._refuse_when_away()
         return await self._driver.armed_reboots()
 
+    async def flush_definitions(self) -> None:
+        self._refuse_when_away()
+        await self._driver.flush_definitions()
+
     def will_restart(self, name: str) -> bool:
         """Tell whether a guest is about to reboot since it was asked to."""
         domain = self._state.domains.get(name)

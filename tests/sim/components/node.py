@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import random
 from typing import TYPE_CHECKING
 
@@ -60,6 +61,8 @@ if TYPE_CHECKING:
 SHARED_POOL = "shared"
 SAMPLE_PERIOD_S = 5.0
 BATCH_PERIOD_S = 10.0
+# After this time, the kernel has written what nobody has flushed.
+WRITEBACK_S = 30.0
 
 
 class SimNode:
@@ -93,6 +96,8 @@ class SimNode:
         self.process: Process | None = None
         self.agent: Agent | None = None
         self.is_previous = False
+        # Until then, an agent of the previous release may have left out a flush.
+        self._previous_until_s = -math.inf
         self.is_gone = False
         self.labels: dict[str, str] = {}
         self.migration_address = ""
@@ -111,6 +116,10 @@ class SimNode:
         )
         self._cluster.trace.note(f"start {process.incarnation} in {self.libvirtd.boot_id}")
         self.process = process
+        now_s = asyncio.get_running_loop().time()
+        self._previous_until_s = (
+            math.inf if self.is_previous else min(self._previous_until_s, now_s)
+        )
         self._main = process.spawn(self._run(process), process.incarnation)
 
     def crash_agent(self, *, power_loss: bool = False) -> None:
@@ -140,11 +149,20 @@ class SimNode:
         for relay in self._cluster.fabric.relays.values():
             if relay.destination == self.name or (relay.used and relay.source_node == self.name):
                 relay.end()
+        self._lose_removals()
         self.state.reboot()
         self.ovn.lose_power()
         # Nothing answers before the next boot, no migration's peer either.
         self.state.libvirtd_dies()
         self.libvirtd.end_boot()
+
+    def _lose_removals(self) -> None:
+        """Bring back the domains whose removal is not on disk yet."""
+        since_s = max(asyncio.get_running_loop().time() - WRITEBACK_S, self._previous_until_s)
+        for name, (domain, at_s) in self.state.unflushed_removals.items():
+            if at_s > since_s:
+                self.state.domains.setdefault(name, domain)
+        self.state.unflushed_removals.clear()
 
     def boot(self) -> None:
         """Come up again, in a new boot, with nothing running; unless it is gone for ever."""

@@ -35,6 +35,25 @@ def test_a_vm_moves_and_nothing_is_left(spec: dict[str, Any]) -> None:
     run(story)
 
 
+@pytest.mark.parametrize("spec", SPECS.values(), ids=SPECS.keys())
+@pytest.mark.parametrize("when", ["undefined", "ended"])
+def test_no_domain_stays_on_a_source_that_loses_power(spec: dict[str, Any], when: str) -> None:
+    async def story(bench: Bench) -> None:
+        await bench.start(**spec)
+        source = bench.cluster.nodes[await bench.where()]
+        operation = await bench.migrate()
+        await bench.until(lambda: not source.state.domains, look_s=0.001)
+        if when == "ended":
+            await bench.ended(operation)
+        source.lose_power()
+        assert bool(source.state.domains) is (when == "undefined")
+        source.boot()
+        assert (await bench.ended(operation)).state is OperationState.SUCCEEDED
+        await bench.settled()
+
+    run(story)
+
+
 @pytest.mark.parametrize("after_s", [0.0, 0.02, 0.1])
 def test_a_new_leader_that_has_heard_nobody_yet_fails_no_migration(after_s: float) -> None:
     async def story(bench: Bench) -> None:

@@ -156,6 +156,16 @@ def test_deletion(story: Story) -> None:
         assert not node.inside(f"/etc/libvirt/qemu/{vm_id}.xml").exists()
 
 
+def test_migration_leaves_no_definition_on_its_source(story: Story) -> None:
+    story.create()
+    story.run("vm move-disk db root --pool shared")
+    vm = story.cluster.api.vm("db")
+    (source,) = (node for node in story.cluster.lab.nodes if node.name == vm.status.node_name)
+    story.run("vm migrate db")
+    story.lose_power()
+    assert not source.inside(f"/etc/libvirt/qemu/{vm.id}.xml").exists()
+
+
 def test_clone(story: Story) -> None:
     story.create()
     written = story.rest()

@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import contextlib
 import errno
-from unittest.mock import Mock
+from unittest.mock import Mock, call
 
 import libvirt
 import pytest
 
 from agent.libvirt.domains import flushing
+from agent.libvirt.domains.autostarts import turn_off
 from agent.libvirt.domains.hung import would_block
 from agent.libvirt.domains.lifecycle import describe, observed_power, put_definition, undefine
 from agent.libvirt.xml.domain import METADATA_NAMESPACE
@@ -110,10 +111,24 @@ def test_a_guest_that_starts_while_it_is_undefined_is_not_taken_for_removed(star
 @pytest.mark.parametrize(
     ("number", "fails"), [(0, False), (errno.EACCES, False), (errno.EIO, True)]
 )
-def test_definition_is_flushed_after_its_rename(monkeypatch, number, fails):
+def test_definition_is_flushed_after_its_rename(monkeypatch, tmp_path, number, fails):
     calls = Mock()
     calls.sync_directory.side_effect = OSError(number, "refused") if number else None
     monkeypatch.setattr(flushing, "sync_directory", calls.sync_directory)
+    monkeypatch.setattr(flushing, "AUTOSTARTS", tmp_path / "missing")
     with pytest.raises(HypervisorError) if fails else contextlib.nullcontext():
         put_definition(calls, "<domain/>")
-    assert [call[0] for call in calls.method_calls] == ["defineXMLFlags", "sync_directory"]
+    assert [made[0] for made in calls.method_calls] == ["defineXMLFlags", "sync_directory"]
+
+
+def test_autostart_is_flushed_after_it_is_turned_off(monkeypatch, tmp_path):
+    calls = Mock()
+    monkeypatch.setattr(flushing, "sync_directory", calls.sync_directory)
+    monkeypatch.setattr(flushing, "AUTOSTARTS", tmp_path)
+    calls.name.return_value = "vm-a"
+    calls.metadata.return_value = f"<vm xmlns='{METADATA_NAMESPACE}' id='vm-a' generation='2'/>"
+
+    assert turn_off(Mock(listAllDomains=lambda _: [calls])) == ("vm-a",)
+
+    order = calls.method_calls.index
+    assert order(call.setAutostart(0)) < order(call.sync_directory(tmp_path))
