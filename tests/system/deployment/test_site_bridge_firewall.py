@@ -105,6 +105,7 @@ def test_flush_guard_restores_anti_spoofing_on_a_node_without_a_firewall() -> No
         f"systemctl stop {guard} && nft flush ruleset && systemctl start {guard}",
         "ebtables -t nat -F",
         "ebtables -t nat -F && ebtables -t nat -X",
+        "ebtables-save | grep -v -e -port | ebtables-restore",
     )
     with FullLab(1) as lab:
         (node,) = lab.nodes

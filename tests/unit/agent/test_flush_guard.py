@@ -10,17 +10,22 @@ import pytest
 
 from tests.lab.start_guard import script
 
-# The files ``rules`` and ``handle`` are the kernel's state. ``fails`` has an option that fails.
+# ``rules``, ``handle`` and ``restores`` are the kernel's state. ``fails`` has an option that fails.
 MODELS = {
     "ebtables-nft": """grep -qsx -e "$3" fails && exit 1
         case $3 in -L) cat rules;; -A) shift 4; echo "$*" >>rules;; esac""",
-    "nft": "case $1 in add) echo $$ >handle;; *) cat handle;; esac",
+    "nft": """case $1 in
+        add) echo $$ >handle;;
+        --json) ! grep -qsx list fails && echo '"name": "nat", "handle":' $(wc -l <restores);;
+        *) cat handle;;
+    esac""",
     "systemctl": """case $* in
         *is-active*) test -e firewall;;
         *) ! grep -qsx reload fails && echo >>reloads;;
     esac""",
 }
-FLUSH_EBTABLES, FLUSH_ALL = ": >rules", ": >rules; rm handle"
+FLUSH_EBTABLES, RESTORE_EBTABLES = ": >rules", "echo >>restores"
+FLUSH_ALL = f"{FLUSH_EBTABLES}; {RESTORE_EBTABLES}; rm handle"
 
 
 @pytest.mark.parametrize(
@@ -31,6 +36,9 @@ FLUSH_EBTABLES, FLUSH_ALL = ": >rules", ": >rules; rm handle"
         ([FLUSH_EBTABLES], 1),
         ([FLUSH_EBTABLES, FLUSH_EBTABLES], 2),
         ([FLUSH_ALL], 1),
+        ([RESTORE_EBTABLES], 1),
+        (["touch firewall", RESTORE_EBTABLES], 1),
+        (["echo list >fails", "rm fails"], 0),
         (["touch firewall", FLUSH_EBTABLES], 1),
         (["touch firewall", FLUSH_ALL], 0),
         (["echo -L >fails"], 0),
@@ -41,7 +49,7 @@ FLUSH_EBTABLES, FLUSH_ALL = ": >rules", ": >rules; rm handle"
 def test_guard_reloads_libvirtd_once_for_each_flush_that_no_firewall_repairs(
     events: list[str], reloads: int, tmp_path: Path
 ) -> None:
-    for name, text in {**MODELS, "rules": "", "reloads": ""}.items():
+    for name, text in {**MODELS, "rules": "", "restores": "", "reloads": ""}.items():
         (tmp_path / name).write_text(text and f"#!/bin/sh\n{text}\n")
         (tmp_path / name).chmod(0o755)
     one_pass = f"sleep() {{ exit; }}; {script('novacron-flush-guard')}"
