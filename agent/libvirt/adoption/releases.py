@@ -184,8 +184,8 @@ def _let_go(
         write_metadata(domain, None)
         if bool(domain.autostart()) is not autostart:
             domain.setAutostart(int(autostart))
-            flush_definitions()
-    except libvirt.libvirtError as error:
+        flush_definitions()
+    except (libvirt.libvirtError, HypervisorError) as error:
         raise HypervisorUnavailable(f"its release has to be repeated: {error}") from error
 
 
