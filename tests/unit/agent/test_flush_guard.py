@@ -10,13 +10,13 @@ import pytest
 
 from tests.lab.start_guard import script
 
-# ``rules``, ``handle`` and ``restores`` are the kernel's state. ``fails`` has an option that fails.
+# ``rules``, ``handle`` and ``counter`` are the kernel's state. ``fails`` has an option that fails.
 MODELS = {
     "ebtables-nft": """grep -qsx -e "$3" fails && exit 1
         case $3 in -L) cat rules;; -A) shift 4; echo "$*" >>rules;; esac""",
     "nft": """case $1 in
         add) echo $$ >handle;;
-        --json) ! grep -qsx list fails && echo '"name": "nat", "handle":' $(wc -l <restores);;
+        create) mkdir counter;;
         *) cat handle;;
     esac""",
     "systemctl": """case $* in
@@ -24,7 +24,7 @@ MODELS = {
         *) ! grep -qsx reload fails && echo >>reloads;;
     esac""",
 }
-FLUSH_EBTABLES, RESTORE_EBTABLES = ": >rules", "echo >>restores"
+FLUSH_EBTABLES, RESTORE_EBTABLES = ": >rules", "rmdir counter"
 FLUSH_ALL = f"{FLUSH_EBTABLES}; {RESTORE_EBTABLES}; rm handle"
 
 
@@ -38,7 +38,6 @@ FLUSH_ALL = f"{FLUSH_EBTABLES}; {RESTORE_EBTABLES}; rm handle"
         ([FLUSH_ALL], 1),
         ([RESTORE_EBTABLES], 1),
         (["touch firewall", RESTORE_EBTABLES], 1),
-        (["echo list >fails", "rm fails"], 0),
         (["touch firewall", FLUSH_EBTABLES], 1),
         (["touch firewall", FLUSH_ALL], 0),
         (["echo -L >fails"], 0),
@@ -49,7 +48,7 @@ FLUSH_ALL = f"{FLUSH_EBTABLES}; {RESTORE_EBTABLES}; rm handle"
 def test_guard_reloads_libvirtd_once_for_each_flush_that_no_firewall_repairs(
     events: list[str], reloads: int, tmp_path: Path
 ) -> None:
-    for name, text in {**MODELS, "rules": "", "restores": "", "reloads": ""}.items():
+    for name, text in {**MODELS, "rules": "", "reloads": ""}.items():
         (tmp_path / name).write_text(text and f"#!/bin/sh\n{text}\n")
         (tmp_path / name).chmod(0o755)
     one_pass = f"sleep() {{ exit; }}; {script('novacron-flush-guard')}"
