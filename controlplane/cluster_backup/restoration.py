@@ -165,7 +165,7 @@ class _RestorationBuilder:
                 )
                 self._puts.append(Put(key, pack(kept)))
         elif isinstance(record, TenantKey):
-            self._last_key = max(self._last_key, record.number)
+            self._last_key = max(self._last_key, record.last_number)
             self._puts.append(Put(key, value))
         elif isinstance(record, Cloud):
             # The original cluster may still be running, as in a drill, and has the same instances.

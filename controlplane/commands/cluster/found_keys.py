@@ -5,7 +5,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.resources.disk_keys import last_key_number
+from controlplane.commands.resources.disk_keys import next_key_number
 from controlplane.commands.transaction import Author, Transaction
 from shared.records.encryption.tenant_keys import ServerStatus, TenantKey
 from shared.records.identity import Tenant
@@ -22,8 +22,10 @@ class RecoverKey(Struct, frozen=True, kw_only=True):
         if is_news(self.key, known):
             found = replace(self.key, updated_at=transaction.now, status=ServerStatus())
             found = replace(found, tenant=(known or found).tenant, destruction=None)
-            number = known.number if known else last_key_number(transaction) + 1
-            transaction.put(replace(found, number=number))
+            last = next_key_number(transaction)
+            transaction.put(
+                replace(found, number=known.number if known else last, last_number=last)
+            )
             transaction.event(
                 "tenant.key_recovered", found.tenant, self.by, tenant=found.tenant, key=found.id
             )

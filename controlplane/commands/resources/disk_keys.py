@@ -48,18 +48,24 @@ def key_for_new_disk(transaction: Transaction, tenant: str) -> str:
 
 
 def last_key_number(records: RecordView) -> int:
-    """Return the number of the newest key. A backup that begins afterwards has all up to it."""
-    return max((key.number for key in records.all_of(TenantKey)), default=0)
+    """Return the highest number of a key. A backup that begins afterwards has all up to it."""
+    return max((key.last_number for key in records.all_of(TenantKey)), default=0)
 
 
-def is_in_backup(cluster: Cluster | None, key: TenantKey) -> bool:
-    return cluster is not None and key.number <= cluster.backed_up_keys
+def next_key_number(records: RecordView) -> int:
+    """The newest key's record may be unreadable, although a backup has it."""
+    cluster = records.cluster()
+    return max(last_key_number(records), cluster.backed_up_keys if cluster else 0) + 1
+
+
+def is_in_backup(cluster: Cluster | None, key_number: int) -> bool:
+    return cluster is not None and key_number <= cluster.backed_up_keys
 
 
 def backup_hold(records: RecordView, tenant: str) -> str:
     """Return why a tenant's new disks wait for a backup of their key; empty if they do not."""
     key = tenant_key(records, tenant)
-    if key is None or key.without_backup or is_in_backup(records.cluster(), key):
+    if key is None or key.without_backup or is_in_backup(records.cluster(), key.number):
         return ""
     return (
         "no backup of the control plane has the tenant's key yet, and a disk would be lost with "

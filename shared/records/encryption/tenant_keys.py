@@ -54,8 +54,10 @@ class TenantKey(Record, frozen=True, kw_only=True, gc=False):
     ``version`` rises whenever the passphrase is stored in another way, at ``updated_at``.
     ``was_local``: earlier backups of the control plane may have the passphrase itself. ``sent_to``
     are the latest URLs that have got it. A destroyed key keeps its record without the secret, so
-    that no node can bring it back. ``number`` counts the keys in the order of their recording, so
-    that no clock decides whether a backup has one. ``without_backup``: disks may use it before.
+    that no node can bring it back. ``without_backup``: disks may use it before a backup has it.
+
+    All keys and their versions are numbered in the order of their recording, so that no clock
+    decides whether a backup has one: the first version has ``number``, this one ``last_number``.
     """
 
     tenant: str
@@ -63,6 +65,7 @@ class TenantKey(Record, frozen=True, kw_only=True, gc=False):
     updated_at: datetime
     version: int = 1
     number: int = 1
+    last_number: int = 1
     fingerprint: str
     key_id: str = ""
     secret: bytes = b""

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.resources.disk_keys import (
     is_confirmed,
-    last_key_number,
+    next_key_number,
     schedule_destruction,
     tenant_key,
 )
@@ -47,8 +47,8 @@ class CreateTenantKey(Struct, frozen=True, kw_only=True, tag="create_tenant_key"
 
     def decide(self, transaction: Transaction) -> str:
         check_new_key(transaction, self.key.tenant)
-        now, number = transaction.now, last_key_number(transaction) + 1
-        key = replace(self.key, created_at=now, updated_at=now, number=number)
+        now, number = transaction.now, next_key_number(transaction)
+        key = replace(self.key, created_at=now, updated_at=now, number=number, last_number=number)
         return _write(transaction, key, "create", "created", self.by)
 
 
@@ -65,6 +65,7 @@ class RewrapTenantKey(Struct, frozen=True, kw_only=True, tag="rewrap_tenant_key"
         key = replace(
             known,
             version=known.version + 1,
+            last_number=next_key_number(transaction),
             updated_at=transaction.now,
             key_id=new.key_id,
             secret=new.secret,

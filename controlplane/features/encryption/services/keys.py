@@ -200,9 +200,7 @@ def _server_view(server: KeyServer, status: ServerStatus) -> KeyServerView:
 
 
 def is_backed_up(state: ClusterState, key: TenantKey) -> bool:
-    cluster = state.cluster()
-    at = cluster.backed_up_at if cluster else None
-    return is_in_backup(cluster, key) and at is not None and at > key.updated_at
+    return is_in_backup(state.cluster(), key.last_number)
 
 
 def tenant_name(state: ClusterState, key: TenantKey) -> str:

@@ -308,6 +308,7 @@ async def test_deleting_a_tenant_schedules_its_key_which_its_id_still_finds(
         ("other back_up recover", 409),
         ("other back_up recover back_up", 201),
         ("create back_up recover", 201),
+        ("other back_up damage create", 409),
     ],
 )
 async def test_new_disks_wait_for_a_backup_of_their_key_whatever_the_clock_says(
@@ -323,6 +324,8 @@ async def test_new_disks_wait_for_a_backup_of_their_key_whatever_the_clock_says(
             world.apply(made if event == "back_up" else begun)
         elif event == "create":
             await world.call(f"POST {KEY}", {})
+        elif event == "damage":
+            world.state.remove(TenantKey, world.stored.id)
         elif event == "other":
             await world.call("POST tenants", {"name": "red"})
             await world.call("POST tenants/red/key", {})
@@ -344,8 +347,13 @@ async def test_doctor_fails_while_disks_depend_on_a_key_without_a_backup(world: 
     assert await world.findings() == {"key_not_backed_up": "failed"}
     world.apply(RecordBackup(at=world.clock.now(), keys=1, by=SYSTEM))
     assert await world.findings() == {}
+    world.clock.at -= WEEK
     await world.call(f"PATCH {KEY}", KMS)
+    assert (await world.call(f"GET {KEY}"))["backed_up"] is False
+    world.clock.at += WEEK
     assert await world.findings() == {"key_not_backed_up": "failed"}
+    world.apply(RecordBackup(at=BORN, keys=2, by=SYSTEM))
+    assert await world.findings() == {}
 
 
 async def test_key_that_a_server_takes_and_refuses_is_audited(world: KeyWorld) -> None:
