@@ -22,6 +22,7 @@ from tests.soak.cell import SHARED, Cell
 LONG_S = 60.0
 # `doctor` must name a stalled guest by then.
 NOTICE_S = 45.0
+STALL_CODES = frozenset({"pool_unusable", "pool_access_lost", "vm_io_paused"})
 
 
 class Faults:
@@ -150,5 +151,5 @@ class Faults:
                 if vm_id in cell.kept and not (guest.is_asked or self._lab.has_migrated(vm_id))
             ]
             with contextlib.suppress(ClientError):
-                if stalled and not cell.findings("failed"):
+                if stalled and STALL_CODES.isdisjoint(cell.findings("failed")):
                     self._history.fail(f"doctor is content although {what}, and {stalled} wait")

@@ -13,7 +13,7 @@ from controlplane.services.schemas.finding_views import FindingCode, FindingVerd
 from controlplane.services.schemas.node_loss import node_loss
 from shared.derived.disk_merges import has_mergeable_files
 from shared.derived.maintenance import start_ban
-from shared.derived.states import vm_phase
+from shared.derived.states import IO_FAULTS, POOL_FULL, vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
     CHANGES_LOST,
@@ -124,7 +124,9 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, NICS_CHECKED, FindingVerdict.WARNING)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
-    if vm.deleting or is_watched(vm) or is_displaced(vm):
+    if paused := _paused_by_storage(vm):
+        yield paused
+    if paused or vm.deleting or is_watched(vm) or is_displaced(vm):
         return
     if status.unproven is not None:
         yield _of_condition(vm, RECOVERED, FindingVerdict.FAILED)
@@ -214,6 +216,15 @@ def _unrecorded_nics(vm: Vm, nics: UnrecordedVm) -> Issue:
         None,
         own=f": {', '.join(f'{port.mac} in network {port.network!r}' for port in nics.ports)}",
     )
+
+
+def _paused_by_storage(vm: Vm) -> Issue | None:
+    fault = vm.status.fault
+    if fault is None or fault.code not in IO_FAULTS or vm_phase(vm) is not VmPhase.PAUSED:
+        return None
+    action = "free some space, or move the disk" if fault.code == POOL_FULL else "repair the pool"
+    remedy = f"{action}, and the guest resumes by itself; see docs/storage.md"
+    return _issue(vm, FindingCode.VM_IO_PAUSED, fault.detail, remedy, FindingVerdict.FAILED, None)
 
 
 def _without_tpm_state(vm: Vm) -> Issue | None:

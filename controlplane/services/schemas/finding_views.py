@@ -135,6 +135,7 @@ class FindingCode(enum.StrEnum):
     VM_AWAITS_UPDATE = "vm_awaits_update"
     VM_NOT_STARTED = "vm_not_started"
     VM_START_HANGS = "vm_start_hangs"
+    VM_IO_PAUSED = "vm_io_paused"
     VM_DATA_UNREACHABLE = "vm_data_unreachable"
     VM_DISPLACED = "vm_displaced"
     VM_UNPROVEN = "vm_unproven"

@@ -7,6 +7,7 @@ import asyncio
 import pytest
 
 from controlplane.commands.resources.pools import ChangePool
+from controlplane.services.checks.findings import list_findings
 from controlplane.services.schemas.requests import GrowOrder, MigrateOrder
 from controlplane.services.vm.disks import grow_disk
 from controlplane.services.vm.migrations import plan_migration
@@ -32,6 +33,20 @@ def fill(node: SimNode, pool: str, spare_gib: int) -> None:
     """Leave about ``spare_gib`` above the tenth that an overcommitted pool keeps free."""
     (facts,) = (found for found in node.state.facts.pools if found.name == pool)
     node.state.pools[pool]["other"] = 4 * int(facts.capacity_gib * 0.9 - spare_gib)
+
+
+@pytest.mark.parametrize("is_full", [False, True])
+def test_doctor_fails_while_storage_has_paused_a_guest(is_full: bool) -> None:
+    async def story(bench: Bench) -> None:
+        it = await scene(bench, SHARED_POOL)
+        domain = it.node.state.domains[it.vm_id]
+        for failing in ({"vda": is_full}, {}):
+            domain.fail_io(failing)
+            await asyncio.sleep(60)
+            found = (await list_findings(bench.cluster.context(), ADMIN)).items
+            assert any(each.code == "vm_io_paused" for each in found) is bool(failing)
+
+    run(story)
 
 
 def test_guest_of_a_fenced_node_is_never_resumed() -> None:

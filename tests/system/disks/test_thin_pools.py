@@ -9,6 +9,7 @@ from contextlib import contextmanager
 
 import pytest
 
+from controlplane.cli.core.client import path_of
 from shared.model import DiskSpec
 from shared.text.units import MIB
 from tests.lab.commands import run
@@ -83,6 +84,7 @@ def paused_in_write(disk: MovingDisk, device: str, at_mib: int, cause: str) -> I
     await_phase(disk, "Paused")
     for line in ("vm ls", f"vm show {disk.name}", f"vm events {disk.name}"):
         assert cause in novacron(cell, line)
+    wait_until(lambda: b"vm_io_paused" in cell.api.client.get(path_of("findings")).body, "doctor")
     yield
     await_phase(disk, "Running")
     assert cell.api.vm(disk.name).status.fault is None

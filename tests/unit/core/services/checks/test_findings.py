@@ -364,6 +364,7 @@ def test_cpu_models_that_are_held_back_are_told(
 ENDED = Attempt(
     generation=1, node="node-1", boot_id="b", state=AttemptState.ENDED, permitted_at=BORN
 )
+FULL = replace(LOCKED, code="pool_full", detail="pool fast is full (disk root)")
 CRASHED = {
     "attempt": ENDED,
     "crashes": 3,
@@ -415,6 +416,15 @@ def noted(kind: str, reason: str, message: str) -> dict[str, Any]:
             *("warning", "vm_changed_outside", "a backup has its disk", 1),
         ),
         ({"fault": LOCKED}, "warning", "vm_fault", "disk is in use", None),
+        ({"fault": FULL}, "warning", "vm_fault", "is full", None),
+        (
+            {"fault": FULL, "power_seen": ObservedPower.PAUSED},
+            *("failed", "vm_io_paused", "free some space", None),
+        ),
+        (
+            {"fault": replace(FULL, code="disk_io_error"), "power_seen": ObservedPower.PAUSED},
+            *("failed", "vm_io_paused", "repair the pool", None),
+        ),
         (
             {"attempt": replace(ENDED, state=AttemptState.PERMITTED)},
             *("failed", "vm_start_hangs", "has not reported the guest", 0),
