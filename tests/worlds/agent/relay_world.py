@@ -11,6 +11,7 @@ import contextlib
 import os
 import signal
 import socket
+import sys
 import tempfile
 import threading
 import uuid
@@ -161,6 +162,15 @@ class RelayWorld:
     def processes(self) -> list[ProcessKey]:
         return find_by_environment(self.mark)
 
+    async def some_processes(self) -> list[ProcessKey]:
+        """Wait for processes that run Python: one has no environment while `setsid` starts that."""
+        async with asyncio.timeout(WAIT_LIMIT_S):
+            while True:
+                found = self.processes()
+                if found and all(_runs_python(key) for key in found) and found == self.processes():
+                    return found
+                await asyncio.sleep(0.01)
+
     async def until_none_is_left(self) -> None:
         await until(lambda: not self.processes())
 
@@ -189,6 +199,10 @@ async def until(condition: Callable[[], bool]) -> None:
     async with asyncio.timeout(WAIT_LIMIT_S):
         while not condition():  # noqa: ASYNC110 - processes set no event
             await asyncio.sleep(0.01)
+
+
+def _runs_python(process: ProcessKey) -> bool:
+    return Path(f"/proc/{process.pid}/exe").samefile(sys.executable)
 
 
 def socket_of(uri: str) -> str:

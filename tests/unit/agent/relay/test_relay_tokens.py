@@ -317,8 +317,7 @@ async def test_the_process_of_the_admission_relays_unless_it_has_died(
 ) -> None:
     monkeypatch.setattr(spawn, "SPARE_LIMIT_S", WAIT_LIMIT_S)
     token = await destination.admit(NAME, SOURCE)
-    await until(lambda: bool(world.processes()))
-    (spare,) = world.processes()
+    (spare,) = await world.some_processes()
     if is_killed:
         os.kill(spare.pid, signal.SIGKILL)
     uri = await world.relays(world.settings(SOURCE)).open(NAME, world.target, token)
