@@ -58,6 +58,8 @@ HARMLESS |= {"may_share", "template"}
 HARMLESS |= {"share_memory"}
 # The date of a recovery plan's last passed test.
 HARMLESS |= {"passed_at"}
+# The number of the newest tenant key that a backup has.
+HARMLESS |= {"backed_up_keys"}
 # Here any text may be a secret, so each field is either listed as one or here.
 CREDENTIALS = (ApiKey, JoinToken, Admission, User, ServiceAccount, Session, LoginLink, SigningKey)
 OPEN = frozenset(
