@@ -59,6 +59,7 @@ class MigrationEnd(Protocol):
     domains: dict[str, SimulatedDomain]
     figures: dict[str, MigrationFigures]
     migration_logs: set[str]
+    unflushed_removals: dict[str, tuple[SimulatedDomain, float]]
     uefi_variables: dict[str, bytes]
     tpms: NodeTpms
     libvirtd_runs: bool
