@@ -12,6 +12,7 @@ from typing import TypeVar
 
 from shared.derived.start_order import start_wait
 from shared.derived.vm_properties import (
+    incomplete_disks,
     is_being_released,
     is_displaced,
     is_held_for_maintenance,
@@ -205,6 +206,8 @@ def check_action(action: VmAction, vm: Vm) -> None:
             f"finish, or cancel it (novacron op cancel {operation})"
         )
     if action is not VmAction.DELETE and (why := transit_hold(vm)):
+        raise StateConflict(f"cannot {action} {vm.name!r}: {why}")
+    if why := incomplete_disks(vm):
         raise StateConflict(f"cannot {action} {vm.name!r}: {why}")
     awaits_revert = is_held_for_revert(vm) and action not in (VmAction.STOP, VmAction.DELETE)
     if vm.status.backup is not None and (vm.status.backup.restores or awaits_revert):

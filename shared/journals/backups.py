@@ -21,7 +21,8 @@ class BackupClaim(Struct, frozen=True, kw_only=True, gc=False):
     ``migrates``: it copies the disks of the stopped VM to another node. ``source_pools`` are the
     Ceph pools that a clone's disks are copied from. ``reverts``: the operation keeps the guest
     powered off until the disks are reverted to a snapshot. ``exports``: it reads them for an export
-    or an image.
+    or an image. ``operation`` is empty if a restore of the control plane has ended the one that
+    made the disks.
     """
 
     operation: str

@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 import time
 
+from sdk.errors import ClientError
 from sdk.views.vm import VmView
 from tests.soak import guest
 from tests.soak.cell import GROUP, Cell
@@ -77,8 +78,7 @@ def _tend(cell: Cell, vm: VmView, resets: dict[str, float]) -> str:
         return "is being deleted"
     if vm.spec.power != "running" and not vm.vm_group:
         if known.is_asked or known.first_found is None:
-            cell.history.note(f"{vm.name} is started at the end of the round")
-            cell.api.vms.start(vm.id, wait=False)
+            _start(cell, vm)
         else:
             cell.history.fail(f"{vm.name} was stopped without a cause: {vm.status}", vm.name)
         return "is stopped"
@@ -92,6 +92,19 @@ def _tend(cell: Cell, vm: VmView, resets: dict[str, float]) -> str:
         # Only once: its boot may be slow, and emulation does not explain a second silence.
         resets[vm.id] = math.inf
     return "does not write" if now - known.wrote_at > WRITE_WITHIN_S else ""
+
+
+def _start(cell: Cell, vm: VmView) -> None:
+    """Start a VM, or delete it if its restore or clone was lost with the control plane."""
+    try:
+        cell.api.vms.start(vm.id, wait=False)
+    except ClientError as error:
+        if "may be incomplete" not in str(error) or cell.ledger.guest(vm.id).first_found:
+            raise
+        cell.history.note(f"{vm.name} is incomplete, and is deleted", "incomplete VMs")
+        cell.api.vms.delete(vm.id, purge=True, wait=False)
+    else:
+        cell.history.note(f"{vm.name} is started at the end of the round")
 
 
 def _reset(cell: Cell, vm: VmView, why: str) -> None:

@@ -40,6 +40,7 @@ from shared.derived.vm_properties import (
     data_elsewhere,
     disks_change,
     first_file,
+    incomplete_disks,
     may_have_run,
     next_file,
     unknown_node,
@@ -157,7 +158,8 @@ def _blockers(vm: Vm, snapshot: VmSnapshot | None) -> Iterator[str]:
     if vm.status.unproven is not None:
         yield unknown_node(vm)
     if vm.status.backup is not None and vm.status.backup.restores:
-        yield f"its own disks are not complete yet: wait for {vm.status.backup.operation}"
+        operation = vm.status.backup.operation
+        yield incomplete_disks(vm) or f"its own disks are not complete yet: wait for {operation}"
     if not vm.spec.disks or not may_have_run(vm) or vm.status.node is None:
         lack = "has never run, so its disks have no data" if vm.spec.disks else "has no disks"
         yield f"it {lack}: create another VM like it instead (novacron vm create)"

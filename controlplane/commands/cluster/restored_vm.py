@@ -18,6 +18,7 @@ from shared.derived.vm_properties import (
     stopped_move_of,
     switches_pool,
 )
+from shared.journals.backups import BackupClaim
 from shared.journals.imports import Hold
 from shared.journals.peers import LEAVING_STAGES, Transit
 from shared.model import Power, Vm
@@ -72,8 +73,7 @@ def restored_vm(vm: Vm, floor: int, now: datetime, following: Container[str] = (
             not_before=None,
             fault=None,
             migration=None,
-            # The disks of a new VM that was being restored are not whole: it must not start.
-            backup=claim if claim and (follows or not may_have_run(vm)) else None,
+            backup=claim if follows else _lasting_claim(vm, claim),
             leftovers=status.leftovers if vm.deleting else (),
             has_run=may_have_run(vm),
             rests_on="",
@@ -91,6 +91,15 @@ def restored_vm(vm: Vm, floor: int, now: datetime, following: Container[str] = (
             else Unproven(nodes=nodes_of(vm), generation=generation),
         ),
     )
+
+
+def _lasting_claim(vm: Vm, claim: BackupClaim | None) -> BackupClaim | None:
+    """Keep a new VM from starting if its disks were still being restored or cloned."""
+    if claim is None or may_have_run(vm):
+        return None
+    if vm.transit is not None or vm.old_self is not None:
+        return claim  # Its peer or its import decides what becomes of it.
+    return replace(claim, operation="") if claim.restores else None
 
 
 def _with_holds(vm: Vm) -> Vm:

@@ -4,13 +4,17 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
+from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
 from shared.derived.live_changes import plug_tie
 from shared.derived.vm_properties import (
+    CHANGES_LOST,
+    DATA_CONFIRMED,
     data_elsewhere,
     data_hold,
     disks_change,
+    incomplete_disks,
     is_held_for_revert,
     is_watched,
     may_have_run,
@@ -20,7 +24,7 @@ from shared.derived.vm_properties import (
 )
 from shared.errors import StateConflict
 from shared.journals.backups import BackupJournal, RestoreJournal
-from shared.model import AttemptState, Operation, Power, Vm
+from shared.model import AttemptState, Condition, Operation, Power, Vm
 
 
 def free_vm(transaction: Transaction, operation: Operation) -> Operation:
@@ -59,6 +63,8 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
     disk that changes its pool, or a revert, for such a node. Not so a volume that changes its pool:
     it would lose its newest files.
     """
+    if incomplete_disks(vm):
+        vm = _held_after_undelete(transaction, vm)
     vm = _without_claim(vm) if is_held_for_revert(vm) else without_dead_claim(transaction, vm)
     if (move := vm.disks.move) is not None and move.switching:
         disk = next(each for each in vm.spec.disks if each.name == move.disk)
@@ -72,6 +78,21 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
     holder = None if claim is None else transaction.find(Operation, claim.operation)
     follows = holder is not None and isinstance(holder.saga, RestoreJournal)
     return _without_claim(vm) if claim is not None and follows and not claim.restores else vm
+
+
+def _held_after_undelete(transaction: Transaction, vm: Vm) -> Vm:
+    message = (
+        "its disks may be incomplete, since the control plane was lost while they were created. "
+        f"To start it all the same, an administrator must run novacron vm locate {vm.id} NODE"
+    )
+    hold = Condition(
+        type=DATA_CONFIRMED,
+        status=False,
+        reason=CHANGES_LOST,
+        message=message,
+        since=transaction.now,
+    )
+    return replace(vm, status=with_condition(vm.status, hold))
 
 
 def _without_claim(vm: Vm) -> Vm:

@@ -33,6 +33,7 @@ from shared.derived.vm_properties import (
     TPM_SAVED,
     UEFI_SAVED,
     condition,
+    incomplete_disks,
     is_deleted,
     is_displaced,
     is_job,
@@ -95,6 +96,13 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _too_many_sockets(vm)
     if vm.status.unrecorded_nics is not None and not vm.deleting:
         yield _unrecorded_nics(vm, vm.status.unrecorded_nics)
+    if (
+        vm.status.backup is not None
+        and vm.status.unproven is None
+        and (why := incomplete_disks(vm))
+    ):
+        code, remedy = FindingCode.VM_CHANGED_BY_RESTORE, f"novacron vm rm {NAME}"
+        yield _issue(vm, code, why.partition(":")[0], remedy, FindingVerdict.WARNING, None)
     yield from check_stall(vm, node)
     if _is_well(vm, node) or is_deleted(vm) or vm.cloud is not None:
         return

@@ -11,6 +11,8 @@ from typing import Any
 import pytest
 
 from agent.simulated.disks import SimulatedDisks
+from controlplane.features.undelete.services.node_checks import UndeleteOrder
+from controlplane.features.undelete.services.requests import undelete_vm
 from controlplane.services.history.operations import cancel_operation
 from controlplane.services.schemas.requests import GrowOrder, NewVm
 from controlplane.services.vm.disks import delete_snapshot, grow_disk
@@ -25,6 +27,7 @@ from shared.parts.spec_parts import Firmware
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.components.images import add_image, from_image
 from tests.sim.disaster import Disaster
+from tests.sim.observers.events import DeleteAsked
 from tests.worlds.sim.clones import (
     BEFORE,
     DISKS,
@@ -243,9 +246,15 @@ def test_restored_cluster_drops_the_snapshot_and_never_starts_half_a_clone(stopp
         await disaster.strike(backup)
         await disaster.until_recovered()
         await bench.until(lambda: not vm(bench).disks.snapshots and not disks_change(vm(bench)))
-        with pytest.raises(StateConflict, match="makes its disks"):
+        with pytest.raises(StateConflict, match="may be incomplete"):
             await act(bench, VmAction.START, "copy")
-        await succeeds(bench, await delete_vm(bench.cluster.context(), ADMIN, "copy"))
+        context = bench.cluster.context()
+        await succeeds(bench, await delete_vm(context, ADMIN, "copy"))
+        await succeeds(bench, await undelete_vm(context, ADMIN, "copy", UndeleteOrder()))
+        with pytest.raises(StateConflict, match="may be incomplete"):
+            await act(bench, VmAction.START, "copy")
+        bench.observe(DeleteAsked(vm(bench, "copy").id))
+        await succeeds(bench, await delete_vm(context, ADMIN, "copy"))
         if stopped:
             await act(bench, VmAction.START)
         await bench.settled()

@@ -22,13 +22,17 @@ from controlplane.services.resources.networks import create_network
 from controlplane.services.schemas.networks import NewNetwork
 from controlplane.services.schemas.requests import NewVm
 from controlplane.services.schemas.views import OperationView
-from controlplane.services.vm.vms import act_on_vm, create_vm
+from controlplane.services.vm.vms import act_on_vm, create_vm, delete_vm
 from shared.derived.states import VmAction, vm_phase
 from shared.errors import StateConflict, Unavailable
 from shared.model import BootSpec, DiskSpec, NicSpec, NodeState, OperationState, Vm, VmPhase, VmSpec
 from shared.records.backups import BackupSeries
 from tests.sim.bench import ADMIN, Bench, run
 from tests.sim.kept_backups import contents, keep_backup, write
+from tests.sim.recovery_bench import RecoveryBench
+from tests.sim.recovery_bench import run as run_with_backup
+from tests.worlds.sim.clones import copy_slowly
+from tests.worlds.sim.undeletes import findings
 
 DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1))
 SAVED = {"root": {1: 10, 2: 20}, "data": {5: 50}}
@@ -144,6 +148,33 @@ def test_a_guest_runs_from_its_backup_at_once_and_keeps_what_it_writes(dies: str
         assert seen(bench, vm_id) == {name: blocks | LATER for name, blocks in SAVED.items()}
 
     run(story)
+
+
+@pytest.mark.parametrize("is_in_backup", [False, True])
+def test_a_new_vm_whose_restore_is_lost_with_the_control_plane_can_only_be_deleted(
+    is_in_backup: bool,
+) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        vm = await bench.create("web-1", disks=DISKS)
+        backup = await keep_backup(bench.cluster, vm, SAVED)
+        await bench.back_up()
+        copy_slowly(bench, LIMIT_S)
+        await restore(bench, backup, name="copy", link="down")
+        await asyncio.sleep(10)
+        if is_in_backup:
+            await bench.back_up()
+        await bench.restore()
+        await bench.recover()
+
+        with pytest.raises(StateConflict, match=r"may be incomplete.*delete the VM"):
+            await bench.call(act_on_vm, "copy", VmAction.START)
+        assert "vm_changed_by_restore" in await findings(bench)
+        copy = bench.vm("copy")
+        await bench.call(delete_vm, "copy")
+        await bench.purge(copy.id)
+        await bench.settled()
+
+    run_with_backup(story)
 
 
 def test_a_disk_of_a_backup_is_attached_to_a_running_vm() -> None:

@@ -130,7 +130,7 @@ def test_a_backup_is_given_up_and_the_next_one_reads_everything() -> None:
     assert vm_of(restoration, backed_up).status.backup is None
     assert vm_of(restoration, replaced).status.backup is None, "it still has its own disks"
     # Its disks are not whole, so it must not start from them.
-    assert vm_of(restoration, restored).status.backup is not None
+    assert vm_of(restoration, restored).status.backup == BackupClaim(operation="", restores=True)
     key = keys.record_key(series)
     found = next(put.value for put in restoration.puts if put.key == key)
     assert unpack(found, BackupSeries).base == ""
