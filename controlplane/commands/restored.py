@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Author, Transaction
-from shared.derived.vm_properties import is_arriving, unknown_node
+from shared.derived.vm_properties import incomplete_disks, is_arriving, unknown_node
 from shared.errors import StateConflict
 from shared.messages.protocol import VmReport
 from shared.model import AttemptState, Condition, Node, ObservedPower, Power, Vm, VmStatus
@@ -105,7 +105,7 @@ def as_not_found(transaction: Transaction, vm: Vm, by: Author) -> Vm:
         vm, replace(vm.status, attempt=attempt, power_seen=ObservedPower.ABSENT)
     )
     wanted = vm.spec.power is not Power.STOPPED and not vm.deleting
-    if wanted or attempt is not None:
+    if (wanted or attempt is not None) and not incomplete_disks(vm):
         status = with_recovered_condition(
             transaction,
             status,

@@ -10,6 +10,7 @@ from msgspec import Struct
 from shared.derived.vm_properties import (
     backup_tie,
     has_migrated,
+    incomplete_disks,
     is_held_for_revert,
     is_standby_vm,
     may_have_run,
@@ -193,7 +194,7 @@ def why_held(vm: Vm) -> str:
         return "it is being deleted"
     if vm.status.unproven is not None:
         return unknown_node(vm)
-    if why := transit_hold(vm):
+    if why := transit_hold(vm) or incomplete_disks(vm):
         return why
     if vm.status.backup is not None and vm.status.backup.restores:
         return f"{vm.status.backup.operation} is restoring its disks: wait for it to finish"

@@ -286,7 +286,7 @@ def incomplete_disks(vm: Vm) -> str:
         return ""
     return (
         "its disks may be incomplete, since the control plane was lost while they were created: "
-        "delete the VM, and repeat its restore or clone"
+        "unless its node has yet to report, delete the VM, and repeat its restore or clone"
     )
 
 

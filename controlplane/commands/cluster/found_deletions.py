@@ -24,7 +24,13 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.locate_vm import ReportedDomain, is_stopped
 from controlplane.commands.vm.recovered_nics import is_not_found
-from shared.derived.vm_properties import attempt_generation, is_arriving, is_deleted
+from shared.derived.vm_properties import (
+    attempt_generation,
+    incomplete_disks,
+    is_arriving,
+    is_deleted,
+    may_have_run,
+)
 from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.expiry import Retention
 from shared.parts.restores import NUMBERS_PER_S
@@ -53,7 +59,7 @@ def newest_copy(copies: Sequence[RecordCopy]) -> RecordCopy | None:
 def is_overtaken(
     vm: Vm, seen: Sequence[ReportedDomain], copy: RecordCopy | None, *, is_released: bool
 ) -> bool:
-    """Return whether a deletion, undelete or arrival since the backup has outdated a record."""
+    """Return whether a deletion, undelete, arrival or finished copy has outdated a record."""
     known = _recorded_generation(vm)
     copied = -1 if copy is None else last_generation(copy.vm)
     newest = max((found.generation for found in seen), default=-1)
@@ -66,6 +72,8 @@ def is_overtaken(
         return deletion is not None and (is_released or (is_finished and not deletion.is_recorded))
     if is_arriving(vm):
         return bool(seen) or is_released or (copy is not None and _is_further(copy.vm, vm))
+    if incomplete_disks(vm) and _is_completed(vm, seen, copy):
+        return True
     if copy is None or copied < known or is_released or not all(map(is_stopped, seen)):
         return False
     domains = [found.generation for found in seen if not found.sighting.is_undeleted]
@@ -73,6 +81,16 @@ def is_overtaken(
         return max(domains, default=-1) <= copied if is_finished else not seen
     # Until an undeleted VM starts, only its copy has its TPM state and the list of its files.
     return known < newest <= copied and newest not in domains
+
+
+def _is_completed(vm: Vm, seen: Sequence[ReportedDomain], copy: RecordCopy | None) -> bool:
+    """Return whether a new VM's disks were completed, and its record cannot follow a domain."""
+    if seen:
+        return vm.status.unproven is None
+    if copy is None or copy.vm.deleting:
+        return False
+    claim = copy.vm.status.backup
+    return may_have_run(copy.vm) and not (claim is not None and claim.restores)
 
 
 def _is_further(copied: Vm, vm: Vm) -> bool:

@@ -63,7 +63,12 @@ def deletable(transaction: Transaction, vm: Vm) -> Vm:
     disk that changes its pool, or a revert, for such a node. Not so a volume that changes its pool:
     it would lose its newest files.
     """
-    if incomplete_disks(vm):
+    claim, is_own = vm.status.backup, vm.transit is None and vm.old_self is None
+    # Not ``incomplete_disks``: a restore by release 0.7 has left the id of the ended operation.
+    is_ended = (
+        claim is not None and claim.restores and without_dead_claim(transaction, vm) is not vm
+    )
+    if is_ended and is_own and not may_have_run(vm):
         vm = _held_after_undelete(transaction, vm)
     vm = _without_claim(vm) if is_held_for_revert(vm) else without_dead_claim(transaction, vm)
     if (move := vm.disks.move) is not None and move.switching:
@@ -123,7 +128,7 @@ def reason_to_wait(vm: Vm) -> str:
     """Return what a VM's backup has to wait for; empty if it can begin."""
     status = vm.status
     if status.backup is not None:
-        return f"{status.backup.operation} is using the VM's disks"
+        return incomplete_disks(vm) or f"{status.backup.operation} is using the VM's disks"
     if status.migration is not None:
         return f"{status.migration.operation} is migrating the VM"
     has_ended = status.attempt is not None and status.attempt.state is AttemptState.ENDED

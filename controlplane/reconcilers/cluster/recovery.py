@@ -45,6 +45,7 @@ from shared.derived.vm_properties import (
     all_files,
     attempt_generation,
     disk_of_file,
+    incomplete_disks,
     is_arriving,
     is_displaced,
 )
@@ -277,7 +278,7 @@ class Recover:
         is_settled = vm.status.unproven is None and not (vm.deleting or is_not_found(vm))
         if (
             is_settled
-            and not is_arriving(vm)
+            and not (is_arriving(vm) or incomplete_disks(vm))
             and all(found.node_id == vm.status.node for found in seen)
         ):
             return None

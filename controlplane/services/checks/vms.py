@@ -101,8 +101,8 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         and vm.status.unproven is None
         and (why := incomplete_disks(vm))
     ):
-        code, remedy = FindingCode.VM_CHANGED_BY_RESTORE, f"novacron vm rm {NAME}"
-        yield _issue(vm, code, why.partition(":")[0], remedy, FindingVerdict.WARNING, None)
+        code, (detail, _, remedy) = FindingCode.VM_CHANGED_BY_RESTORE, why.partition(": ")
+        yield _issue(vm, code, detail, remedy, FindingVerdict.WARNING, None)
     yield from check_stall(vm, node)
     if _is_well(vm, node) or is_deleted(vm) or vm.cloud is not None:
         return
@@ -132,9 +132,9 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _of_condition(vm, NICS_CHECKED, FindingVerdict.WARNING)
     if is_displaced(vm):
         yield _of_condition(vm, ON_ITS_NODE, FindingVerdict.FAILED)
-    if paused := _paused_by_storage(vm):
+    if paused := _paused_by_storage(vm, node):
         yield paused
-    if paused or vm.deleting or is_watched(vm) or is_displaced(vm):
+    if vm.deleting or is_watched(vm) or is_displaced(vm):
         return
     if status.unproven is not None:
         yield _of_condition(vm, RECOVERED, FindingVerdict.FAILED)
@@ -146,7 +146,7 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield found
     elif _stays_unconnected(vm, now):
         yield _of_condition(vm, CONNECTED, FindingVerdict.FAILED)
-    elif status.fault is not None and (not _is_stopped(vm) or has_mergeable_files(vm.disks)):
+    elif status.fault and not paused and (not _is_stopped(vm) or has_mergeable_files(vm.disks)):
         detail = status.fault.detail or status.fault.title
         remedy = f"novacron vm show {NAME}"
         yield _issue(vm, FindingCode.VM_FAULT, detail, remedy, FindingVerdict.WARNING, None)
@@ -226,11 +226,13 @@ def _unrecorded_nics(vm: Vm, nics: UnrecordedVm) -> Issue:
     )
 
 
-def _paused_by_storage(vm: Vm) -> Issue | None:
-    fault = vm.status.fault
+def _paused_by_storage(vm: Vm, node: Node | None) -> Issue | None:
+    fault = vm.status.fault if node is None or node.unreachable_since is None else None
     if fault is None or fault.code not in IO_FAULTS or vm_phase(vm) is not VmPhase.PAUSED:
         return None
-    action = "free some space, or move the disk" if fault.code == POOL_FULL else "repair the pool"
+    action = (
+        "free some space, or move the disk" if fault.code == POOL_FULL else "repair its storage"
+    )
     remedy = f"{action}, and the guest resumes by itself; see docs/storage.md"
     return _issue(vm, FindingCode.VM_IO_PAUSED, fault.detail, remedy, FindingVerdict.FAILED, None)
 

@@ -19,6 +19,7 @@ from shared.derived.start_order import START_ALLOWED
 from shared.derived.states import shown_power, vm_phase
 from shared.derived.uptime import started_at
 from shared.derived.vm_properties import (
+    CHANGES_LOST,
     DATA_CONFIRMED,
     FILTERED,
     LOCATED,
@@ -29,6 +30,7 @@ from shared.derived.vm_properties import (
     SETTINGS_KNOWN,
     addresses_of,
     attempt_generation,
+    incomplete_disks,
     is_watched,
     migration_of,
 )
@@ -249,6 +251,8 @@ def reason_to_wait(vm: Vm, node: Node | None) -> ReasonView | None:
     fault = shown_fault(vm, node)
     if fault is not None:
         return ReasonView(code=fault.code, message=fault.detail or fault.title)
+    if vm.status.unproven is None and (why := incomplete_disks(vm)):
+        return ReasonView(code=CHANGES_LOST, message=why)
     for condition in vm.status.conditions:
         if not condition.status and condition.type in _HOLDING:
             return ReasonView(code=condition.reason, message=condition.message)

@@ -243,6 +243,8 @@ def test_restored_cluster_drops_the_snapshot_and_never_starts_half_a_clone(stopp
         await succeeds(bench, cloning)
         await asyncio.sleep(10)
         await bench.until(lambda: not has_mergeable_files(vm(bench).disks), limit_s=300)
+        # It would show that the clone was completed.
+        node(bench, "copy").record_copies.write(vm(bench, "copy").id, b"damaged")
         await disaster.strike(backup)
         await disaster.until_recovered()
         await bench.until(lambda: not vm(bench).disks.snapshots and not disks_change(vm(bench)))

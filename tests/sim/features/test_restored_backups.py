@@ -18,6 +18,7 @@ from controlplane.features.backups.sagas import verify
 from controlplane.features.backups.schemas import RestoreInto, RestoreOrder, VerifyOrder
 from controlplane.features.backups.services.restores import restore_backup
 from controlplane.features.backups.services.verification import verify_backup
+from controlplane.services.checks.findings import list_findings
 from controlplane.services.resources.networks import create_network
 from controlplane.services.schemas.networks import NewNetwork
 from controlplane.services.schemas.requests import NewVm
@@ -32,7 +33,7 @@ from tests.sim.kept_backups import contents, keep_backup, write
 from tests.sim.recovery_bench import RecoveryBench
 from tests.sim.recovery_bench import run as run_with_backup
 from tests.worlds.sim.clones import copy_slowly
-from tests.worlds.sim.undeletes import findings
+from tests.worlds.sim.undeletes import restore_without
 
 DISKS = (DiskSpec(name="root", size_gib=1), DiskSpec(name="data", size_gib=1))
 SAVED = {"root": {1: 10, 2: 20}, "data": {5: 50}}
@@ -168,11 +169,48 @@ def test_a_new_vm_whose_restore_is_lost_with_the_control_plane_can_only_be_delet
 
         with pytest.raises(StateConflict, match=r"may be incomplete.*delete the VM"):
             await bench.call(act_on_vm, "copy", VmAction.START)
-        assert "vm_changed_by_restore" in await findings(bench)
+        found = (await bench.call(list_findings)).items
+        (finding,) = (each for each in found if each.code == "vm_changed_by_restore")
+        assert "may be incomplete" in finding.detail
         copy = bench.vm("copy")
         await bench.call(delete_vm, "copy")
         await bench.purge(copy.id)
         await bench.settled()
+
+    run_with_backup(story)
+
+
+@pytest.mark.parametrize(("has_run", "is_late"), [(False, False), (False, True), (True, True)])
+def test_a_new_vm_whose_restore_has_finished_since_the_backup_is_recovered(
+    has_run: bool, is_late: bool
+) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        backup = await keep_backup(bench.cluster, await bench.create("web-1", disks=DISKS), SAVED)
+        copy_slowly(bench)
+        operation = await restore(bench, backup, name="copy", link="down", start=has_run)
+        await asyncio.sleep(10)
+        assert bench.vm("copy").status.backup.restores
+        await bench.back_up()
+        assert (await bench.ended(operation)).state is OperationState.SUCCEEDED
+        node = bench.node_of(bench.vm("copy"))
+        if has_run:
+            write(node, bench.vm("copy"), LATER)
+
+        if is_late:
+            await restore_without(bench, node)
+            await bench.call(act_on_vm, "copy", VmAction.STOP)
+            node.boot()
+            await asyncio.sleep(60)
+        else:
+            await bench.restore()
+
+        assert [item.name for item in await bench.recover() if item.recovered] == ["copy"]
+        if not has_run:
+            await bench.call(act_on_vm, "copy", VmAction.START)
+        await asyncio.sleep(30)
+        assert vm_phase(bench.vm("copy")) is VmPhase.RUNNING
+        later = LATER if has_run else {}
+        assert contents(node, bench.vm("copy")) == {disk: SAVED[disk] | later for disk in SAVED}
 
     run_with_backup(story)
 

@@ -12,6 +12,7 @@ from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.vm_properties import (
     attempt_generation,
     files_of,
+    incomplete_disks,
     is_deleted,
     is_held_for_revert,
     is_told_to_stop,
@@ -344,10 +345,11 @@ class Replay:
         elif isinstance(record, Deleted):
             self._note_purge(record)
         elif record is None and kind in (Vm, Node, Operation, StandbySeries, Volume):
-            # A restored record that an undelete has overtaken goes, and its VM stays.
+            # A restored record that an undelete or a copy has overtaken goes, and its VM stays.
             last = self.vms.get(record_id)
             arrival = last and last.transit and last.transit.arrival
-            is_given_up = last and (last.status.unproven or (arrival and arrival.is_doubtful))
+            is_doubtful = last and (last.status.unproven or incomplete_disks(last))
+            is_given_up = is_doubtful or (arrival and arrival.is_doubtful)
             if kind is Vm and not is_given_up:
                 self.removable[record_id, ""] = None
                 self.deleted[record_id] = None

@@ -423,7 +423,7 @@ def noted(kind: str, reason: str, message: str) -> dict[str, Any]:
         ),
         (
             {"fault": replace(FULL, code="disk_io_error"), "power_seen": ObservedPower.PAUSED},
-            *("failed", "vm_io_paused", "repair the pool", None),
+            *("failed", "vm_io_paused", "repair its storage", None),
         ),
         (
             {"attempt": replace(ENDED, state=AttemptState.PERMITTED)},
