@@ -13,6 +13,7 @@ from tests.lab.observers.audit import CONSOLE_POOL
 from tests.soak.ledger import Block, Ledger
 
 _WROTE = re.compile(r"wrote ([0-9a-f]+) (\d+) ([0-9a-f]+) (\d+) \.")
+_READ = re.compile(r"read ([0-9a-f]+) \.")
 _COMPLAINT = re.compile(r"(lost|failed) ([0-9a-f]+) (-?\d+) \.")
 _HEARD = re.compile(r"heard (\d+) \.")
 
@@ -41,6 +42,8 @@ class Consoles:
         if found := _WROTE.fullmatch(line):
             block, parent = (Block(int(found[i], 16), int(found[i + 1])) for i in (1, 3))
             self._ledger.wrote(vm_id, node, block, parent, time.time())
+        elif found := _READ.fullmatch(line):
+            self._ledger.read(vm_id, int(found[1], 16), time.time())
         elif found := _HEARD.fullmatch(line):
             self._ledger.heard(vm_id, int(found[1]), time.time())
         elif found := _COMPLAINT.search(line):

@@ -147,7 +147,7 @@ class Faults:
             stalled = [
                 guest.name
                 for vm_id, guest in list(cell.ledger.guests.items())
-                if began - 1 < guest.wrote_at < time.time() - NOTICE_S
+                if began - 1 < guest.active_at < time.time() - NOTICE_S
                 if vm_id in cell.kept and not (guest.is_asked or self._lab.has_migrated(vm_id))
             ]
             with contextlib.suppress(ClientError):

@@ -4,6 +4,7 @@
  * is never taken for a whole one:
  *
  *     wrote BOOT N PARENT M .   block N is flushed; this boot found block M of boot PARENT last
+ *     read BOOT .               a scan, during which nothing is written, has advanced
  *     lost BOOT COUNT .         the disk lacks blocks; the program ends
  *     failed BOOT ERRNO .       a read or a write has failed; the program ends
  *     heard PORT .              a datagram of another guest has arrived
@@ -28,7 +29,7 @@
  * hide a lost one. The disk keeps the last SLOTS blocks: those of more than two hours. */
 enum { CLUSTERS = 256, PER_CLUSTER = 64, SLOTS = CLUSTERS * PER_CLUSTER };
 enum { FIRST_BYTE = 1 << 20, CLUSTER_BYTES = 1 << 16 };
-enum { WRITE_PERIOD_US = 500000, WRITES_PER_SCAN = 60 };
+enum { WRITE_PERIOD_US = 500000, WRITES_PER_SCAN = 60, READS_PER_LINE = 32 };
 /* The overlay network is 10.0.0.0/27. */
 enum { SUBNET = 0x0a000000, HOSTS = 30, FIRST_PORT = 7000, PORTS = 3 };
 
@@ -71,6 +72,7 @@ static struct link scan(void) {
     for (int cluster = 0; cluster < CLUSTERS; cluster++) {
         off_t offset = FIRST_BYTE + (off_t)cluster * CLUSTER_BYTES;
         if (pread(disk, blocks, sizeof blocks, offset) != sizeof blocks) fail(errno);
+        if (cluster % READS_PER_LINE == READS_PER_LINE - 1) dprintf(1, "read %x .\n", boot);
         for (int i = 0; i < PER_CLUSTER; i++) {
             if (!blocks[i].link.number || blocks[i].checksum != checksum(&blocks[i])) continue;
             found[i * CLUSTERS + cluster] = blocks[i].link;

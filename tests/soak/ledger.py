@@ -50,6 +50,8 @@ class Guest:
     last: Block = EMPTY
     first_found: Block | None = None
     wrote_at: float = 0.0
+    # Its last write, or progress of a scan: on a busy machine, a scan can take a minute.
+    active_at: float = 0.0
     heard_at: dict[int, float] = field(default_factory=dict)
     is_asked: bool = False
     lost_node: bool = False
@@ -141,10 +143,16 @@ class Ledger:
                 self._booted(vm_id, node, parent)
             elif block.boot != guest.last.boot or block.number <= guest.last.number:
                 return  # A late line of the previous node.
-            elif (pause_s := self._unexplained_s(guest.wrote_at, at)) > PAUSE_MAX_S:
-                self._fail(guest, f"stood still for {pause_s:.0f} s without a cause")
-            guest.last, guest.wrote_at = block, at
+            else:
+                self._check_pause(guest, at)
+            guest.last, guest.wrote_at, guest.active_at = block, at, at
             guest.trail.append((at, (block, *guest.rewinds)))
+
+    def read(self, vm_id: str, boot: int, at: float) -> None:
+        with self._lock:
+            if boot == (guest := self.guest(vm_id)).last.boot:
+                self._check_pause(guest, at)
+                guest.active_at = at
 
     def explain_loss(self, vm_id: str) -> None:
         """End a doubt with the losses of all failovers since the guest's last line."""
@@ -203,6 +211,10 @@ class Ledger:
             guest.doubted, guest.doubted_last, guest.doubted_at = found, guest.last, guest.wrote_at
         else:
             self._fail(guest, f"has lost blocks: it found {found}, after it wrote {guest.last}")
+
+    def _check_pause(self, guest: Guest, at: float) -> None:
+        if (pause_s := self._unexplained_s(guest.active_at, at)) > PAUSE_MAX_S:
+            self._fail(guest, f"stood still for {pause_s:.0f} s without a cause")
 
     def _unexplained_s(self, since: float, until: float) -> float:
         if until - since <= PAUSE_MAX_S:

@@ -86,7 +86,7 @@ def _tend(cell: Cell, vm: VmView, resets: dict[str, float]) -> str:
         return "has lost blocks, and the API does not say why"
     if vm.status.phase != "Running" or vm.status.left_on or vm.live_change:
         return f"is not settled: {vm.status}"
-    silent_s = now - max(known.wrote_at, resets.setdefault(vm.id, now))
+    silent_s = now - max(known.active_at, resets.setdefault(vm.id, now))
     if silent_s > SPOILED_AFTER_S and cell.lab.has_migrated(vm.id):
         _reset(cell, vm, "is silent")
         # Only once: its boot may be slow, and emulation does not explain a second silence.

@@ -164,6 +164,16 @@ def test_a_long_pause_needs_a_fault(story, fault_s, fails):
     assert ("stood still" in story.history.failure) == fails
 
 
+@pytest.mark.parametrize(
+    ("boot", "read_at", "fails"), [(1, 40, False), (2, 40, True), (1, 69, True)]
+)
+def test_a_slow_scan_is_no_pause(story, boot, read_at, fails):
+    story.ledger.read(VM, boot, read_at)
+    story.write(11, at=70)
+
+    assert ("stood still" in story.history.failure) == fails
+
+
 @pytest.mark.parametrize(("boot", "fails"), [(1, False), (2, True)])
 def test_only_a_new_boot_of_a_migrated_guest_proves_a_loss(story, boot, fails):
     story.has_migrated = True
