@@ -8,7 +8,8 @@ from msgspec.structs import replace
 
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.transaction import Author, Transaction
-from shared.derived.vm_properties import incomplete_disks, is_arriving, unknown_node
+from shared.derived.disk_claims import incomplete_disks
+from shared.derived.vm_properties import is_arriving, unknown_node
 from shared.errors import StateConflict
 from shared.messages.protocol import VmReport
 from shared.model import AttemptState, Condition, Node, ObservedPower, Power, Vm, VmStatus

@@ -61,6 +61,7 @@ from controlplane.sagas.release import ASK_LIMIT, release_refusal, release_stopp
 from controlplane.scheduler.moves import move_request
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled, unruled
+from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import change_tie
 from shared.derived.maintenance import unfinished_work
 from shared.derived.problems import problem
@@ -70,7 +71,6 @@ from shared.derived.unpinned_vms import tie_by_data
 from shared.derived.vm_properties import (
     LOCATED,
     PLACED,
-    backup_tie,
     condition,
     device_tie,
     disks_change,

@@ -14,8 +14,9 @@ from controlplane.scheduler.companions import companions, place_companions
 from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import Ruled
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.disk_claims import backup_tie
 from shared.derived.states import vm_phase
-from shared.derived.vm_properties import backup_tie, device_tie, migration_blocker
+from shared.derived.vm_properties import device_tie, migration_blocker
 from shared.model import Node, Vm
 
 

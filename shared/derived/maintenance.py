@@ -2,14 +2,10 @@
 
 from __future__ import annotations
 
+from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import has_open_attempt
 from shared.derived.states import RUNNING_POWERS
-from shared.derived.vm_properties import (
-    backup_tie,
-    is_standby_vm,
-    is_watched,
-    unknown_node,
-)
+from shared.derived.vm_properties import is_standby_vm, is_watched, unknown_node
 from shared.model import Node, Vm
 from shared.parts.cluster.maintenance import UpdateStage
 from shared.records.cluster import Cluster

@@ -7,10 +7,9 @@ from datetime import datetime, timedelta
 
 from msgspec import Struct
 
+from shared.derived.disk_claims import backup_tie, incomplete_disks
 from shared.derived.vm_properties import (
-    backup_tie,
     has_migrated,
-    incomplete_disks,
     is_held_for_revert,
     is_standby_vm,
     may_have_run,

@@ -10,9 +10,9 @@ from __future__ import annotations
 import enum
 from typing import TypeVar
 
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.start_order import start_wait
 from shared.derived.vm_properties import (
-    incomplete_disks,
     is_being_released,
     is_displaced,
     is_held_for_maintenance,

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from datetime import datetime, timedelta
 
+from shared.derived.disk_claims import backup_tie
 from shared.derived.snapshot_memory import local_memory_files
 from shared.derived.vm_properties import (
     AS_RECORDED,
     UEFI_SAVED,
-    backup_tie,
     condition,
     data_hold,
     disks_change,

@@ -34,13 +34,13 @@ from controlplane.commands.vm.migrations import copy_time
 from controlplane.commands.vm.snapshots import check_snapshot_firmware, firmware_of, snapshot_of
 from controlplane.commands.vm.vms import CreateVm, DeleteVm
 from shared.derived.ceph_images import ceph_pools_of
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.unpinned_vms import is_stopped
 from shared.derived.vm_properties import (
     PLACED,
     data_elsewhere,
     disks_change,
     first_file,
-    incomplete_disks,
     may_have_run,
     next_file,
     unknown_node,

@@ -24,13 +24,8 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.locate_vm import ReportedDomain, is_stopped
 from controlplane.commands.vm.recovered_nics import is_not_found
-from shared.derived.vm_properties import (
-    attempt_generation,
-    incomplete_disks,
-    is_arriving,
-    is_deleted,
-    may_have_run,
-)
+from shared.derived.disk_claims import incomplete_disks
+from shared.derived.vm_properties import attempt_generation, is_arriving, is_deleted, may_have_run
 from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.expiry import Retention
 from shared.parts.restores import NUMBERS_PER_S

@@ -7,6 +7,7 @@ from msgspec.structs import replace
 from controlplane.commands.conditions import with_condition
 from controlplane.commands.operations import put_vm
 from controlplane.commands.transaction import Transaction
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.live_changes import plug_tie
 from shared.derived.vm_properties import (
     CHANGES_LOST,
@@ -14,7 +15,6 @@ from shared.derived.vm_properties import (
     data_elsewhere,
     data_hold,
     disks_change,
-    incomplete_disks,
     is_held_for_revert,
     is_watched,
     may_have_run,

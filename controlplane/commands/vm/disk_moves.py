@@ -22,10 +22,10 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import free_vm
 from controlplane.commands.vm.disks import check_changeable, disk_of
 from controlplane.commands.vm.moved_disks import in_pool, with_copies
+from shared.derived.disk_claims import backup_tie
 from shared.derived.key_uses import why_unavailable
 from shared.derived.snapshot_memory import memory_file_name, memory_files
 from shared.derived.vm_properties import (
-    backup_tie,
     files_of,
     files_with_snapshots,
     may_have_disks,

@@ -34,13 +34,13 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import HARDWARE_LEVEL, IMAGES_LEVEL, require_level
 from controlplane.commands.vm.moved_disks import with_made_move, with_refused_move
 from shared.derived.ceph_images import ceph_pools_of
+from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import plug_tie
 from shared.derived.maintenance import work_ban
 from shared.derived.snapshot_freezes import without_freeze
 from shared.derived.snapshot_memory import discarded_memory, with_outdated_memory
 from shared.derived.vm_properties import (
     all_files,
-    backup_tie,
     data_elsewhere,
     disk_of_file,
     disks_change,

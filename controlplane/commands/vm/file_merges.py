@@ -7,8 +7,9 @@ from msgspec.structs import replace
 
 from controlplane.commands.operations import MERGE, open_operation, open_operation_id, put_vm
 from controlplane.commands.transaction import Author, Transaction
+from shared.derived.disk_claims import backup_tie
 from shared.derived.states import check_managed, vm_phase
-from shared.derived.vm_properties import attempt_generation, backup_tie, data_elsewhere
+from shared.derived.vm_properties import attempt_generation, data_elsewhere
 from shared.errors import StateConflict
 from shared.model import Vm, VmPhase
 from shared.parts.guest_requests import GuestRequest, RequestKind

@@ -16,6 +16,7 @@ from controlplane.commands.upgrade import STORAGE_LEVEL, has_level, require_leve
 from controlplane.commands.vm.balanced_guests import check_balancer_may_move
 from controlplane.commands.vm.migrations import MIGRATE, copy_time, put_claim, record_event
 from shared.derived.busy_guests import is_emulated
+from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import change_tie
 from shared.derived.maintenance import work_ban
 from shared.derived.snapshot_memory import local_memory_files
@@ -30,7 +31,6 @@ from shared.derived.unpinned_vms import (
 )
 from shared.derived.vm_properties import (
     attempt_generation,
-    backup_tie,
     device_tie,
     disks_change,
     migration_blocker,

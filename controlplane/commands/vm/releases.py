@@ -23,11 +23,11 @@ from controlplane.commands.operations import (
 from controlplane.commands.shared_objects import Records
 from controlplane.commands.standby_series import delete_standby_of, retire
 from controlplane.commands.transaction import Author, Transaction
+from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import change_tie
 from shared.derived.states import check_local, vm_phase
 from shared.derived.vm_properties import (
     AS_RECORDED,
-    backup_tie,
     condition,
     disks_change,
     images_of,

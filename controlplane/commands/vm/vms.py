@@ -64,12 +64,12 @@ from controlplane.commands.vm.lost_deletions import (
     give_up_lost_node,
     waits_for_off_nodes,
 )
+from shared.derived.disk_claims import backup_tie
 from shared.derived.standby_rules import usable_copies
 from shared.derived.states import VmAction, check_action
 from shared.derived.vm_properties import (
     PLACED,
     attempt_generation,
-    backup_tie,
     is_told_to_stop,
     undeletable_data,
 )

@@ -14,8 +14,9 @@ from controlplane.commands.schedule_marks import EARLY_MAX
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.vms import ActOnVm, DeleteVm
+from shared.derived.disk_claims import backup_tie
 from shared.derived.states import VmAction, vm_phase
-from shared.derived.vm_properties import backup_tie, undeletable_data
+from shared.derived.vm_properties import undeletable_data
 from shared.errors import StateConflict
 from shared.model import Node, Power, Vm, VmPhase
 from shared.parts.expiry import Expiry, Retention

@@ -40,12 +40,12 @@ from controlplane.commands.vm.recovered_nics import is_not_found
 from controlplane.reconcilers.cluster.unrecorded_vms import UnrecordedVms
 from controlplane.reconcilers.term_parts import TermParts
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import (
     all_files,
     attempt_generation,
     disk_of_file,
-    incomplete_disks,
     is_arriving,
     is_displaced,
 )

@@ -11,6 +11,7 @@ from controlplane.services.checks.pools import check_stall, pools_answer
 from controlplane.services.issue import NAME, Issue
 from controlplane.services.schemas.finding_views import FindingCode, FindingVerdict
 from controlplane.services.schemas.node_loss import node_loss
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.disk_merges import has_mergeable_files
 from shared.derived.maintenance import start_ban
 from shared.derived.states import IO_FAULTS, POOL_FULL, vm_phase
@@ -33,7 +34,6 @@ from shared.derived.vm_properties import (
     TPM_SAVED,
     UEFI_SAVED,
     condition,
-    incomplete_disks,
     is_deleted,
     is_displaced,
     is_job,
@@ -96,26 +96,13 @@ def check_vm(vm: Vm, node: Node | None, now: datetime, *, sees_nodes: bool) -> I
         yield _too_many_sockets(vm)
     if vm.status.unrecorded_nics is not None and not vm.deleting:
         yield _unrecorded_nics(vm, vm.status.unrecorded_nics)
-    if (
-        vm.status.backup is not None
-        and vm.status.unproven is None
-        and (why := incomplete_disks(vm))
-    ):
-        code, (detail, _, remedy) = FindingCode.VM_CHANGED_BY_RESTORE, why.partition(": ")
-        yield _issue(vm, code, detail, remedy, FindingVerdict.WARNING, None)
+    if vm.status.unproven is None and (why := incomplete_disks(vm)):
+        yield _incomplete(vm, why)
     yield from check_stall(vm, node)
     if _is_well(vm, node) or is_deleted(vm) or vm.cloud is not None:
         return
     status = vm.status
-    changed = condition(vm, AS_RECORDED)
-    held = None if vm.deleting else condition(vm, DATA_CONFIRMED)
-    if held is not None and held.reason == CHANGES_LOST:
-        code, remedy = FindingCode.VM_CHANGED_BY_RESTORE, "until then it cannot start or move"
-        yield _issue(vm, code, held.message, remedy, FindingVerdict.WARNING, held.since)
-    elif held is not None:
-        yield _of_condition(vm, DATA_CONFIRMED, FindingVerdict.WARNING)
-    elif changed is not None and not changed.status:
-        yield _of_condition(vm, AS_RECORDED, FindingVerdict.WARNING)
+    yield from _changed_outside(vm)
     if condition(vm, UEFI_SAVED) is not None:
         yield _of_condition(vm, UEFI_SAVED, FindingVerdict.WARNING)
     if condition(vm, SETTINGS_KNOWN) is not None and not vm.deleting:
@@ -200,6 +187,24 @@ def _is_well(vm: Vm, node: Node | None) -> bool:
         and attempt.state is AttemptState.RUNNING
         and (node is None or node.unreachable_since is None)
     )
+
+
+def _changed_outside(vm: Vm) -> Iterator[Issue]:
+    """Yield a change that another tool has made, or that a restore has lost."""
+    changed = condition(vm, AS_RECORDED)
+    held = None if vm.deleting else condition(vm, DATA_CONFIRMED)
+    if held is not None and held.reason == CHANGES_LOST:
+        code, remedy = FindingCode.VM_CHANGED_BY_RESTORE, "until then it cannot start or move"
+        yield _issue(vm, code, held.message, remedy, FindingVerdict.WARNING, held.since)
+    elif held is not None:
+        yield _of_condition(vm, DATA_CONFIRMED, FindingVerdict.WARNING)
+    elif changed is not None and not changed.status:
+        yield _of_condition(vm, AS_RECORDED, FindingVerdict.WARNING)
+
+
+def _incomplete(vm: Vm, why: str) -> Issue:
+    code, (detail, _, remedy) = FindingCode.VM_CHANGED_BY_RESTORE, why.partition(": ")
+    return _issue(vm, code, detail, remedy, FindingVerdict.WARNING, None)
 
 
 def _too_many_sockets(vm: Vm) -> Issue:

@@ -15,6 +15,7 @@ from controlplane.services.schemas.peer_migration import PeerMigrationView, peer
 from controlplane.services.schemas.plan_views import ReasonView
 from controlplane.services.schemas.pool_stalls import shown_fault
 from controlplane.state.cluster_state import Versioned
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.start_order import START_ALLOWED
 from shared.derived.states import shown_power, vm_phase
 from shared.derived.uptime import started_at
@@ -30,7 +31,6 @@ from shared.derived.vm_properties import (
     SETTINGS_KNOWN,
     addresses_of,
     attempt_generation,
-    incomplete_disks,
     is_watched,
     migration_of,
 )

@@ -8,11 +8,11 @@ from __future__ import annotations
 
 from bisect import bisect_right
 
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.snapshot_memory import memory_to_write
 from shared.derived.vm_properties import (
     attempt_generation,
     files_of,
-    incomplete_disks,
     is_deleted,
     is_held_for_revert,
     is_told_to_stop,

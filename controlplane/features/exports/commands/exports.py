@@ -16,10 +16,11 @@ from controlplane.commands.sagas import CancelOperation, Effect, new_saga, open_
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from controlplane.commands.vm.backup_claims import backup_blocker, reason_to_wait
+from shared.derived.disk_claims import backup_tie
 from shared.derived.maintenance import work_ban
 from shared.derived.problems import problem
 from shared.derived.unpinned_vms import is_stopped
-from shared.derived.vm_properties import backup_tie, migration_of
+from shared.derived.vm_properties import migration_of
 from shared.errors import Conflict, StateConflict
 from shared.journals.backups import BackupClaim
 from shared.journals.exports import ExportJournal

@@ -18,10 +18,11 @@ from controlplane.sagas.fence_facts import machine_hold
 from controlplane.sagas.preflight import arrival_blockers
 from controlplane.scheduler.evacuation import Restart, plan_restarts, restart_order
 from controlplane.scheduler.moves import loss_blocker, move_request
+from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import change_tie
 from shared.derived.maintenance import is_shut_down
 from shared.derived.unpinned_vms import tie_to_node
-from shared.derived.vm_properties import backup_tie, device_tie, migration_blocker
+from shared.derived.vm_properties import device_tie, migration_blocker
 from shared.errors import NovacronError
 from shared.journals.fencing import Hold
 from shared.messages.pools import PoolAccess

@@ -33,6 +33,7 @@ from controlplane.commands.vm.backup_claims import without_backup_claim
 from controlplane.commands.vm.snapshots import with_new_overlays
 from controlplane.features.standbys.commands.salvage import salvage_disks
 from shared.derived.container_settings import differing_settings, settings_for_copy
+from shared.derived.disk_claims import backup_tie
 from shared.derived.snapshot_memory import own_memory_files
 from shared.derived.standby_rules import (
     REWOUND,
@@ -46,12 +47,7 @@ from shared.derived.standby_rules import (
     why_not_by_itself,
 )
 from shared.derived.unpinned_vms import is_stopped
-from shared.derived.vm_properties import (
-    AS_RECORDED,
-    backup_tie,
-    data_elsewhere,
-    present_origins,
-)
+from shared.derived.vm_properties import AS_RECORDED, data_elsewhere, present_origins
 from shared.errors import NotFound, StateConflict
 from shared.journals.standby_starts import StandbyJournal, StandbyStart
 from shared.model import DisksBefore, DiskSpec, Node, Operation, Power, Vm
