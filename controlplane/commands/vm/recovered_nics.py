@@ -32,8 +32,23 @@ class NicRecovery:
 
     def connected(self, vm: Vm, groups: tuple[SecurityGroup, ...]) -> Vm:
         """Return the VM with the present ids of its overlay networks; it had ``groups``."""
-        if vm.deleting:
-            return replace(vm, spec=replace(vm.spec, nics=()), ports=())
+        return self._for_undelete(vm, groups) if vm.deleting else self._connect(vm, groups)
+
+    def _for_undelete(self, vm: Vm, groups: tuple[SecurityGroup, ...]) -> Vm:
+        """Keep the NICs of a VM that is being deleted if it can, but never hold its deletion up."""
+        if vm.deletion is not None and not vm.deletion.is_recorded:
+            since, obstacles, notes = self._transaction.savepoint(), list[str](), list[str]()
+            trial = NicRecovery(self._transaction, self._by, obstacles, notes)
+            connected = trial._connect(vm, groups)
+            if not obstacles:
+                self._notes += notes
+                return connected
+            self._transaction.rollback(since)
+            why = obstacles[0].partition(": ")[0]
+            self._notes.append(f"an undelete will bring it back without NICs, since {why}")
+        return replace(vm, spec=replace(vm.spec, nics=()), ports=())
+
+    def _connect(self, vm: Vm, groups: tuple[SecurityGroup, ...]) -> Vm:
         own = {group.name: group for group in groups}
         for name in dict.fromkeys(group_names(vm)):
             self._check_group(vm.tenant, name, own.get(name))

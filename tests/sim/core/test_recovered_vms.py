@@ -52,6 +52,7 @@ from tests.sim.components.images import add_container_image, add_image, from_ima
 from tests.sim.observers.events import DeleteAsked
 from tests.sim.recovery_bench import LAN, RecoveryBench, run
 from tests.worlds.sim.node_loss import SHARED, confirm, lose
+from tests.worlds.sim.undeletes import undelete
 
 ENV = {"TOKEN": "secret"}
 ON_LAN = (NicSpec(network="lan"),)
@@ -321,6 +322,34 @@ def test_deletion_that_had_begun_continues() -> None:
 
         assert result.notes == ("it was being deleted, and the deletion continues",)
         assert not node.found().volumes
+
+    run(story)
+
+
+@pytest.mark.parametrize("network", ["lan", "dmz"])
+def test_vm_that_was_being_deleted_keeps_its_nics_for_an_undelete(network: str) -> None:
+    async def story(bench: RecoveryBench) -> None:
+        await bench.call(NETWORKS.create, replace(LAN, name="dmz", subnet=None, gateway=None))
+        vm = await bench.create("db", nics=(NicSpec(network=network),))
+        node = bench.node_of(vm)
+        node.state.libvirtd_dies()
+        bench.cluster.observe(DeleteAsked(vm.id))
+        await delete_vm(bench.cluster.context(), ADMIN, "db")
+        await asyncio.sleep(5)
+        node.crash_agent()
+        await bench.disaster.strike(bench.backup)
+        node.state.libvirtd_returns()
+        node.start_agent()
+        await bench.disaster.until_recovered()
+
+        (result,) = await bench.recover()
+        bench.cluster.observe(DeleteAsked(vm.id))
+        await bench.until(lambda: not bench.state.vms)
+        await undelete(bench, vm)
+
+        is_missing = network == "dmz"
+        assert bench.vm("db").ports == (() if is_missing else vm.ports)
+        assert any("without NICs" in note for note in result.notes) is is_missing
 
     run(story)
 
