@@ -183,7 +183,7 @@ def cloned_disks(vm: Vm, snapshot_id: str) -> tuple[DiskSpec, ...]:
 
 
 def as_clone(
-    vm: Vm, original: Vm, source: Node, pools: Iterable[Pool], operation_id: str = ""
+    vm: Vm, original: Vm, source: Node, pools: Iterable[Pool], operation_id: str = "planned"
 ) -> Vm:
     """Return a new VM with the claim of a clone, and with the images that back its disks.
 
