@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.state.cluster_state import ClusterState
+from shared.derived.disk_claims import incomplete_disks
 from shared.derived.unpinned_vms import tie_by_tpm
 from shared.derived.vm_properties import TPM_RUNNING, TPM_SAVED, UEFI_SAVED, condition, disks_change
 from shared.errors import StateConflict, TpmStateMissing
@@ -157,6 +158,8 @@ def undo_replacement(transaction: Transaction, vm_id: str) -> None:
 def clear_tpm(transaction: Transaction, vm: Vm, reason: str) -> Vm:
     """Retain a stopped VM's TPM state, and empty the TPM. Raises StateConflict."""
     refusal = f"the TPM of {vm.name!r} cannot be changed"
+    if why := incomplete_disks(vm):
+        raise StateConflict(f"{refusal}: {why}")
     if vm.status.backup is not None or disks_change(vm):
         raise StateConflict(f"{refusal} while its disks are being copied or changed: try later")
     node = transaction.find(Node, vm.status.node or "")
