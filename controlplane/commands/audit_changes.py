@@ -17,7 +17,10 @@ from shared.records.cloud_init import SealedSeed
 from shared.records.deleted import Deleted, KeptImage
 from shared.records.federation import HubCopy
 from shared.records.idempotency import IdempotencyRecord
+from shared.records.identity import ServiceAccount, Share, User
 from shared.records.ledger import LedgerHead
+from shared.records.peering.peers import PeerGrant
+from shared.records.sign_on import IdentityProvider
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.webhooks import Backlog, DeadLetters, Positions
 from shared.runtime.codec import to_json
@@ -56,9 +59,22 @@ _BY_ITEM = frozenset({"rules", "trusts", "logins"})
 _LEFT_OUT = frozenset({Operation, IdempotencyRecord, SealedSeed, Positions, Backlog, DeadLetters})
 _LEFT_OUT |= {LedgerHead, TpmState, SavedFirmware, HubCopy, Deleted, KeptImage}
 
-# With these a record takes at most about 10 KB; a usual one 300 bytes.
+# With these a record without _ACCESS takes at most about 10 KB; a usual one 300 bytes.
 CHANGES_MAX = 40
 VALUE_CHARS_MAX = 200
+# A restore repeats revocations from these fields of the audited object, so it needs them whole.
+_ACCESS = frozenset(
+    {
+        (IdentityProvider, "rules"),
+        (PeerGrant, "tenants"),
+        (ServiceAccount, "roles"),
+        (ServiceAccount, "trusts"),
+        (Share, "tenants"),
+        (User, "roles"),
+    }
+)
+# More than the longest share, or roles in 1,000 tenants.
+ACCESS_CHARS_MAX = 64_000
 
 _NUMBERS, _COLLECTIONS = (int, float), (tuple, list, frozenset, set)
 
@@ -77,7 +93,7 @@ def describe(pairs: Iterable[Pair], subject: str, tenant: str = "") -> tuple[Fie
         chosen = [pair for pair in chosen if _id(pair) == subject or _concerns(pair, tenant)]
         chosen.sort(key=lambda pair: _id(pair) != subject)
     for pair in chosen:
-        _add_differences(found, _id(pair), "", *pair)
+        _add_differences(found, _id(pair), "", *pair, is_audited=_id(pair) == subject)
         if len(found) >= CHANGES_MAX:
             break
     return tuple(found[:CHANGES_MAX])
@@ -93,7 +109,7 @@ def _id(pair: Pair) -> str:
 
 
 def _add_differences(
-    found: list[FieldChange], subject: str, path: str, before: Any, after: Any
+    found: list[FieldChange], subject: str, path: str, before: Any, after: Any, *, is_audited: bool
 ) -> None:
     """Add each field that differs; None stands for no object.
 
@@ -113,13 +129,11 @@ def _add_differences(
         if name in _BY_ITEM and isinstance(old, tuple) and isinstance(new, tuple):
             old, new = _without(old, new), _without(new, old)
         if name not in SECRET and _are_objects(old, new):
-            _add_differences(found, subject, f"{path}{name}.", old, new)
+            _add_differences(found, subject, f"{path}{name}.", old, new, is_audited=is_audited)
             continue
-        found.append(
-            FieldChange(
-                object=subject, field=path + name, before=_shown(name, old), after=_shown(name, new)
-            )
-        )
+        limit = ACCESS_CHARS_MAX if is_audited and (kind, name) in _ACCESS else VALUE_CHARS_MAX
+        old, new = _shown(name, old, limit), _shown(name, new, limit)
+        found.append(FieldChange(object=subject, field=path + name, before=old, after=new))
 
 
 def _is_shown_as_is(name: str, value: Any) -> bool:
@@ -152,17 +166,17 @@ def _fields(kind: type[Struct]) -> tuple[tuple[str, Any], ...]:
     return tuple(found)
 
 
-def _shown(name: str, value: Any) -> Any:
-    """Return a value as JSON can hold it, without secrets, and cut to a bounded length."""
+def _shown(name: str, value: Any, limit: int) -> Any:
+    """Return a value as JSON can hold it, without secrets, and cut to ``limit`` characters."""
     if value is None:
         return None
     plain = _plain(name, value)
     if isinstance(plain, str):
-        return plain if len(plain) <= VALUE_CHARS_MAX else plain[:VALUE_CHARS_MAX] + "…"
+        return plain if len(plain) <= limit else plain[:limit] + "…"
     if isinstance(plain, _NUMBERS):
         return plain
     text = to_json(plain).decode()
-    return plain if len(text) <= VALUE_CHARS_MAX else text[:VALUE_CHARS_MAX] + "…"
+    return plain if len(text) <= limit else text[:limit] + "…"
 
 
 def _plain(name: str, value: Any) -> Any:
