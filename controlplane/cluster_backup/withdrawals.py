@@ -30,15 +30,14 @@ from shared.records.templates import Template
 
 _Audited = Mapping[str, Sequence[AuditRecord]]
 
-# A VM that uses one of these keeps it, and starts without its share.
-_KEPT_BY_VMS = ("flavor.share", "image.share", "network.share", "template.share")
-# The backup's VMs may find no node or pool without these shares.
+# VMs may find no place to restart until a person repeats the grants of these.
 _OF_PLACEMENT = ("node.share", "pool.share")
-_SHARES = (*_KEPT_BY_VMS, *_OF_PLACEMENT)
+_SHARES = ("flavor.share", "image.share", "network.share", "template.share", *_OF_PLACEMENT)
 ACTIONS = (*_SHARES, "cluster.set_cap", "cluster.leave_hub", "cell.change", "cell.delete")
 # Stands for the tenants that are created later, to which an object without a share may be open.
 _ANY_TENANT = "*"
-_NARROW_AGAIN = "it was narrowed: narrow it again once its VMs are recovered and placed"
+_WIDENED = "it lacks newer tenants, whose VMs may find no place to restart: share it again"
+_NEWER_NODE = "the backup lacks this node, which is open to all tenants: reserve it again"
 _CELL_REMOVED = "it was removed: run novacron cell leave there if it is still a member"
 
 
@@ -71,11 +70,15 @@ def _of_shares(items: Items, by_id: _Audited) -> Iterator[Withdrawal]:
     tenants = sorted({DEFAULT_TENANT, *(it.id for _, it in records_in(items, Tenant))})
     for object_id, audited in by_id.items():
         last, record = audited[-1], objects.get(object_id)
-        if last.action not in _SHARES or (record is None and not is_pool(object_id)):
+        if last.action not in _SHARES:
             continue
         name = getattr(record, "name", pool_of(object_id))
         name = f"share of {last.action.partition('.')[0]} {name}"
         changes = changes_of(audited, "tenants")
+        if record is None and not is_pool(object_id):
+            if last.action == "node.share" and any(after is not None for _, after in changes[-1:]):
+                yield Withdrawal(name, doubt=_NEWER_NODE)
+            continue
         # A template's audit record has no changes if its private images were shared with it.
         is_undescribed = isinstance(record, Template) and not last.changes
         if is_undescribed or any(isinstance(after, str) for _, after in changes[-1:]):
@@ -83,11 +86,13 @@ def _of_shares(items: Items, by_id: _Audited) -> Iterator[Withdrawal]:
         elif changes:
             after = changes[-1][1]
             later = Share(id=object_id, tenants=tuple(after)) if isinstance(after, list) else None
-            common = _common_share(record, shares.get(object_id), later, tenants)
-            if common is not None and last.action in _OF_PLACEMENT:
-                yield Withdrawal(name, doubt=_NARROW_AGAIN)
-            elif common is not None:
-                yield Withdrawal(name, common)
+            old = shares.get(object_id)
+            everyone = {*tenants, *(later.tenants if later else ())}
+            is_wider = last.action in _OF_PLACEMENT and any(
+                _may_use(record, it, later) and not _may_use(record, it, old) for it in everyone
+            )
+            common = _common_share(record, old, later, tenants)
+            yield Withdrawal(name, common, doubt=_WIDENED if is_wider else "")
 
 
 def _common_share(

@@ -9,6 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from controlplane.cluster_backup.revocations import LaterChanges, Revocations, repeat_revocations
+from controlplane.commands.audit_changes import ACCESS_CHARS_MAX
 from controlplane.commands.identity.accounts import ChangeAccount, DeleteAccount, SetRole
 from controlplane.commands.identity.api_keys import DeleteApiKey
 from controlplane.commands.identity.logins import SetPassword
@@ -208,7 +209,8 @@ def tenants(*ids: str) -> ChangePeer:
         ([NEW_TOKEN, USE_TOKEN], "", GRANT.tenants, "new token"),
         ([tenants("web", "other")], "old", ("web",), ""),
         ([tenants("web"), tenants("web", "shop")], "old", GRANT.tenants, ""),
-        ([tenants("x" * 200)], "old", GRANT.tenants, "abridged"),
+        ([tenants("web", "x" * 200)], "old", ("web",), ""),
+        ([tenants("x" * ACCESS_CHARS_MAX)], "old", GRANT.tenants, "abridged"),
     ],
 )
 def test_a_peer_pulls_no_more_than_it_last_could(
@@ -362,21 +364,17 @@ Tenants = tuple[str, ...] | None
         ("network", (A,), [(), (A, B)], (A,), ""),
         ("network", (A,), [None], (A,), ""),
         ("network", None, [(A,), None], None, ""),
-        (
-            "network",
-            (A, B),
-            [(LONG,)],
-            (A, B),
-            "share of network lan (its audit record is abridged",
-        ),
+        ("network", (A, B), [(LONG, A)], (A,), ""),
         ("template", (A,), [None], (), ""),
         ("template", None, [(A,)], None, ""),
-        ("node", None, [(A,)], None, "share of node n1 (it was narrowed"),
-        ("node", (A,), [(A, B)], (A,), ""),
-        ("pool", (A, B), [(A,)], (A, B), "share of pool fast (it was narrowed"),
+        ("node", None, [(A,)], (A,), ""),
+        ("node", (A,), [(A, B)], (A,), "share of node n1 (it lacks newer tenants"),
+        ("node", (A,), [None], (A,), "share of node n1 (it lacks newer tenants"),
+        ("pool", (A, B), [(A,)], (A,), ""),
+        ("pool", (A, B), [(A, NEWER)], (A,), "share of pool fast (it lacks newer tenants"),
     ],
 )
-def test_a_withdrawn_share_stays_withdrawn_unless_vms_may_need_it_to_start(
+def test_a_withdrawn_share_stays_withdrawn(
     kind: str, old: Tenants, later: list[Tenants], expected: Tenants, doubt: str
 ) -> None:
     object_id = SHARED[kind].id if kind in SHARED else "pool.fast"
@@ -389,6 +387,17 @@ def test_a_withdrawn_share_stays_withdrawn_unless_vms_may_need_it_to_start(
     assert (None if share is None else unpack(share, Share).tenants) == expected
     assert len(result.revoked) == (old != expected)
     assert [it.startswith(doubt) for it in result.unclear] == [True] * bool(doubt)
+
+
+@pytest.mark.parametrize(("later", "is_named"), [([(A,)], True), ([(A,), None], False)])
+def test_a_reserved_node_that_the_backup_lacks_is_named(
+    later: list[Tenants], is_named: bool
+) -> None:
+    node = SHARED["node"].id
+    commands = (SetShare(kind="node", object_id=node, tenants=it, by=USER) for it in later)
+    result = restored(TENANTS, audited(TENANTS, *commands))
+
+    assert ["reserve it again" in it for it in result.unclear] == [True] * is_named
 
 
 HUB: dict[str, Any] = {"hub_cell_id": "hub000", "hub_name": "hub", "public": b"", "created_at": NOW}
@@ -492,11 +501,24 @@ def test_a_backup_from_before_the_upgrade_gets_no_number_of_an_enrolment() -> No
     assert "its old certificate may be valid again" in result.unclear[0]
 
 
-def test_roles_that_the_audit_log_has_abridged_are_named() -> None:
-    many = {f"tenant-{number:030}": Role.VIEWER for number in range(9)}
-    backup = (replace(ADA, roles=ADA.roles | many),)
-    result = restored(backup, audited(backup, role(None)))
-    assert result.unclear == ("user ada (its audit record is abridged)",)
+@pytest.mark.parametrize(("count", "is_abridged"), [(1000, False), (2000, True)])
+def test_a_role_stays_revoked_beside_many_others_or_is_named(count: int, is_abridged: bool) -> None:
+    many = {f"tenant-{number:030}": Role.OPERATOR for number in range(count)}
+    user = replace(ADA, roles=ADA.roles | many)
+    result = restored((user,), audited((user,), role(None)))
+
+    assert records_of(result) == {ADA.id: user if is_abridged else replace(ADA, roles=many)}
+    assert result.unclear == ("user ada (its audit record is abridged)",) * is_abridged
+
+
+def test_a_long_trust_and_a_long_group_rule_stay_revoked() -> None:
+    group, trust = "g" * 250, replace(TRUST, claims={"sub": "s" * 250})
+    backup = (replace(SSO, rules=(replace(RULE, group=group),)), replace(CI, trusts=(trust,)))
+    end = EndTrusts(account_id=CI.id, provider_id=SSO.id, claims=None, by=USER)
+    result = restored(backup, audited(backup, replace(rule(None), group=group), end))
+
+    assert records_of(result) == {SSO.id: replace(SSO, rules=()), CI.id: replace(CI, trusts=())}
+    assert result.unclear == ()
 
 
 def restore_record(backup_seq: int, number: int, undo: bool) -> AuditRecord:
