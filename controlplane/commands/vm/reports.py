@@ -70,13 +70,14 @@ from shared.derived.vm_properties import (
     is_watched,
     nodes_of,
 )
-from shared.errors import Conflict
+from shared.errors import Conflict, DiskElsewhere, DiskMissing
 from shared.messages.protocol import VmReport
 from shared.model import (
     AttemptState,
     Condition,
     ObservedPower,
     Power,
+    Problem,
     Vm,
     VmStatus,
 )
@@ -229,7 +230,21 @@ def _observe_removal(transaction: Transaction, vm: Vm, report: VmReport, by: Aut
     vm_gone_from_node(transaction, vm, by)
 
 
+def _main_fault(report: VmReport, *, ends_change: bool) -> Problem | None:
+    """Return the fault that a VM shows, of the guest's and that of a change of its disks.
+
+    A node keeps refusing a change while a pool is full, which must not hide the paused guest. But
+    the change's operation ends with its own fault, and guards look for a disk that is not there.
+    """
+    of_disks, of_guest = report.disk_fault, report.fault
+    if of_disks is None or of_guest is None:
+        return of_disks or of_guest
+    is_needed = ends_change or of_disks.code in (DiskMissing.code, DiskElsewhere.code)
+    return of_guest if of_guest.code in IO_FAULTS and not is_needed else of_disks
+
+
 def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> Vm:
+    change = vm.disks.change
     if report.kept_files and disks_change(vm) and report.disk_change == vm.disks.change:
         note_retained_files(transaction, vm, report.kept_files, by)
     vm = files_merged(with_disk_report(transaction, vm, report), report.merged_files)
@@ -242,7 +257,7 @@ def _observe(transaction: Transaction, vm: Vm, report: VmReport, by: Author) -> 
     elif report.uefi_variables is not None and has_level(transaction, HARDWARE_LEVEL):
         vm = replace(vm, uefi_variables=report.uefi_variables)
     vm = with_uefi_status(transaction, vm, report)
-    fault = report.disk_fault or report.fault
+    fault = _main_fault(report, ends_change=vm.disks.change != change)
     if fault is not None and fault.code in IO_FAULTS and fault != vm.status.fault:
         transaction.event(
             "vm.io_failed", vm.id, by, tenant=vm.tenant, node=vm.status.node, detail=fault.detail

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import pytest
 from msgspec.structs import replace
 
 from controlplane.commands.resources.pools import CreatePool
@@ -14,6 +15,7 @@ from controlplane.commands.vm.disk_limits import LimitDisk
 from controlplane.commands.vm.disks import AttachVolume, DetachVolume, GrowDisk
 from controlplane.commands.vm.snapshots import DeleteSnapshot, RevertVm, TakeSnapshot
 from controlplane.commands.vm.vms import DeleteVm
+from shared.derived.problems import problem
 from shared.errors import NameTaken, NotFound, StateConflict, ValidationFailed
 from shared.model import ObservedPower, OperationState
 from shared.parts.attachments import PoolFile
@@ -331,3 +333,26 @@ def test_volume_keeps_its_io_limits_unless_the_node_refuses_them(
     attach(world, vm_id)
     limits = [disk.limits for disk in world.vm(vm_id).spec.disks]
     assert limits == [IoLimits(), IoLimits(iops=100, mib_per_s=20)]
+
+
+@pytest.mark.parametrize(
+    ("of_disks", "of_guest", "shown"),
+    [
+        ("disks_refused", "pool_full", "pool_full"),
+        ("disks_refused", "disk_io_error", "disk_io_error"),
+        ("disks_refused", "start_failed", "disks_refused"),
+        ("disk_missing", "pool_full", "disk_missing"),
+    ],
+)
+def test_rollback_that_the_node_keeps_refusing_does_not_hide_a_guest_paused_by_its_storage(
+    world: CoreWorld, vm_id: str, of_disks: str, of_guest: str, shown: str
+) -> None:
+    snapshot(world, vm_id, "one")
+    faults = {"disk_fault": problem(of_disks, "no"), "fault": problem(of_guest, "paused")}
+    codes = []
+    for _ in range(2):
+        change = world.vm(vm_id).disks.change
+        world.report(vm_id, ObservedPower.PAUSED, disk_change=change, **faults)
+        codes.append(world.vm(vm_id).status.fault.code)
+
+    assert codes == [of_disks, shown]
