@@ -237,6 +237,8 @@ class Planner:
                 yield f"{name} waits for capacity: see novacron vm explain {name}{hint}"
             elif member.state is MemberState.UNKNOWN and not self._may_return(member):
                 yield f"{name} has no result of its check: see novacron vm show {name}"
+            elif self._is_cut_off(member) and member.age_s >= self._times.settle_s:
+                yield f"{name} is not replaced while many nodes are unreachable: check the network"
             elif member.state is MemberState.LEAVING and member.age_s >= removal_s:
                 yield f"{name} has not been deleted after an hour: see novacron vm show {name}"
 
@@ -286,8 +288,11 @@ class Planner:
         is_present = member.state in (MemberState.READY, MemberState.STARTING)
         return is_present and not (member.kept and is_outdated)
 
+    def _is_cut_off(self, member: Member) -> bool:
+        return member.state is MemberState.UNREACHABLE and self._around.is_partitioned
+
     def _may_return(self, member: Member) -> bool:
-        if member.state is MemberState.UNREACHABLE and self._around.is_partitioned:
+        if self._is_cut_off(member):
             return True
         if member.state in (MemberState.UNREACHABLE, MemberState.STOPPED):
             return member.age_s < self._times.settle_s

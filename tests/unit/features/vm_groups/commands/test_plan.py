@@ -58,12 +58,16 @@ def member(number: int, text: str) -> Member:
     )
 
 
-def first_step(count: int, kinds: str, calm_s: float = 600, epoch: int = 1, **fields: Any) -> str:
+def a_group(count: int) -> VmGroup:
     versions = tuple(
         GroupVersion(number=number, created_at=NOW, template="web", spec=SPEC, proven=True)
         for number in (1, 2)
     )
-    group = VmGroup(id="g", name="web", tenant="default", count=count, versions=versions, **DATES)
+    return VmGroup(id="g", name="web", tenant="default", count=count, versions=versions, **DATES)
+
+
+def first_step(count: int, kinds: str, calm_s: float = 600, epoch: int = 1, **fields: Any) -> str:
+    group = a_group(count)
     members = [member(number, kind) for number, kind in enumerate(kinds.split())]
     around = Surroundings(now=NOW, epoch=epoch, ages=lambda _: calm_s)
     step = next(Planner(replace(group, **fields), members, around).steps(), None)
@@ -100,6 +104,16 @@ def first_step(count: int, kinds: str, calm_s: float = 600, epoch: int = 1, **fi
 )
 def test_failed_member_goes_only_on_evidence(count: int, kinds: str, expected: str) -> None:
     assert first_step(count, kinds) == expected
+
+
+@pytest.mark.parametrize("is_partitioned", [False, True])
+def test_group_adds_a_member_for_an_unreachable_one_or_says_why_not(is_partitioned: bool) -> None:
+    lost = replace(member(0, "ready"), state=MemberState.UNREACHABLE, age_s=600)
+    around = Surroundings(now=NOW, epoch=1, ages=lambda _: 600, is_partitioned=is_partitioned)
+    planner = Planner(a_group(2), [lost, member(1, "ready")], around)
+
+    assert bool(next(planner.steps(), None)) != is_partitioned
+    assert ("many nodes are unreachable" in planner.problem()) == is_partitioned
 
 
 def test_failed_member_is_no_surplus_right_after_an_outage() -> None:
