@@ -46,11 +46,12 @@ from controlplane.services.authentication import check_current, is_from_hub
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.hub_assertions import asserted_by, local_id
 from controlplane.services.identity.second_factor import with_secret
+from controlplane.services.roles import check_not_above
 from controlplane.services.schemas.record_views import view_from
 from controlplane.services.scope import needs, open_to_everyone
 from shared.errors import FieldError, Forbidden, Unauthenticated, Unavailable, ValidationFailed
 from shared.records.federation import CELL_TOKEN, MEMBERSHIP, CellToken, Membership
-from shared.records.identity import Role, Tenant, User
+from shared.records.identity import RANKS, WHOLE_CLUSTER, Role, Tenant, User
 from shared.text.names import Name, Reference
 
 # The token's record has them all.
@@ -91,6 +92,7 @@ async def create_cell_token(
 ) -> CellTokenView:
     """Return the only copy of a token. Raises Forbidden, ValidationFailed, StateConflict."""
     _check_local(context, principal)
+    check_not_above(principal, {WHOLE_CLUSTER: Role(new.at_most)})
     same = {name: context.state.id_by_name(Tenant, name) or "" for name in new.same}
     faults = tuple(
         FieldError(f"/same/{position}", "not_found", f"this cluster has no tenant {name!r}")
@@ -200,7 +202,10 @@ async def change_membership(
 ) -> MembershipView:
     """Change the cap. Raises Forbidden, StateConflict."""
     _check_local(context, principal)
-    await context.execute(SetCap(at_most=Role(patch.at_most), by=principal.author))
+    cap, membership = Role(patch.at_most), context.state.find(Membership, MEMBERSHIP)
+    if membership is not None and RANKS.index(cap) > RANKS.index(membership.at_most):
+        check_not_above(principal, {WHOLE_CLUSTER: cap})
+    await context.execute(SetCap(at_most=cap, by=principal.author))
     return await membership_view(context)
 
 

@@ -49,6 +49,23 @@ async def test_a_token_joins_one_cell_once(cells: Federation) -> None:
     assert not cells.oslo.state.count(Cell)
 
 
+async def test_a_limited_key_gives_a_hub_no_more_than_it_has(cells: Federation) -> None:
+    await ok(cells.rome, "POST /service-accounts", {"name": "ups"})
+    await ok(cells.rome, "POST /service-accounts/ups/actions/grant", {"role": "cluster-admin"})
+    limits = {"name": "ups", "service_account": "ups", "scopes": ["cluster:read", "cluster:write"]}
+    key = (await ok(cells.rome, "POST /api-keys", limits))["token"]
+
+    async def status(request: str, cap: str) -> int:
+        return (await send(cells.rome, request, {"at_most": cap}, key)).status_code
+
+    assert await status("POST /federation/join-tokens", "cluster-admin") == 403
+    token = await cells.token(cells.rome, at_most="operator")
+    await ok(cells.berlin, "POST /cells", {"name": "rome", "token": token})
+    await cells.settle()
+    assert await status("PATCH /federation/membership", "cluster-admin") == 403
+    assert await status("PATCH /federation/membership", "viewer") == 200
+
+
 async def test_a_token_ends_after_15_minutes_or_with_the_next(cells: Federation) -> None:
     replaced, expired = await cells.token(cells.rome), await cells.token(cells.rome)
     first = await send(cells.berlin, "POST /cells", {"name": "rome", "token": replaced})
