@@ -41,11 +41,10 @@ def purge_by_administrator(vm: Vm) -> str:
     return f"have an administrator give the data up (novacron vm rm {vm.name} --purge)"
 
 
-def deletion_refused(vm: Vm, why: str, purge: str = "") -> StateConflict:
-    purge = purge or f"give the data up (novacron vm rm {vm.name} --purge)"
+def deletion_refused(vm: Vm, why: str) -> StateConflict:
     return StateConflict(
         f"cannot delete {vm.name!r}: {why}, and an undelete would not restore them. Start it from "
-        f"a copy (novacron standby start {vm.name}), or {purge}"
+        f"a copy (novacron standby start {vm.name}), or {purge_by_administrator(vm)}"
     )
 
 

@@ -56,7 +56,7 @@ def authorize(
 def authorize_purge(context: Context, principal: Principal, item: Vm | Volume) -> None:
     """Raise Forbidden if a purge would end an undelete that the principal may not prevent.
 
-    Whoever may delete may purge what a deletion would not keep, and a VM that only a purge deletes.
+    Whoever may delete may purge what a deletion would not keep.
     """
     state = context.state
     if Permission.VMS_PURGE in principal.permissions or why_final(state, item):
@@ -64,9 +64,7 @@ def authorize_purge(context: Context, principal: Principal, item: Vm | Volume) -
     remedy = f"delete {item.name!r} without --purge, or ask an administrator of its tenant"
     if isinstance(item, Vm):
         series = state.standby_series_of(item.id)
-        if why_copies_stay(item, series):
-            return
-        if unseen_files(item, series):
+        if why_copies_stay(item, series) or unseen_files(item, series):
             remedy = (
                 f"an administrator must purge {item.name!r}. It has standby copies, so a deletion "
                 "without --purge works only while its node finds its disks"

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from controlplane.commands.standby_series import ONLY_DATA, deletion_refused, purge_by_administrator
+from controlplane.commands.standby_series import ONLY_DATA, deletion_refused
 from controlplane.ports.stored_disks import list_files, missing_file, unseen_files
 from controlplane.services.context import Context
 from shared.model import Vm
@@ -13,4 +13,4 @@ async def check_disks_remain(context: Context, vm: Vm) -> None:
     for pool, names in unseen_files(vm, context.state.standby_series_of(vm.id)).items():
         found = await list_files(context.ask, context.new_id("query"), vm.status.node or "", pool)
         if why := missing_file(names, pool, found):
-            raise deletion_refused(vm, f"{why}, {ONLY_DATA}", purge_by_administrator(vm))
+            raise deletion_refused(vm, f"{why}, {ONLY_DATA}")

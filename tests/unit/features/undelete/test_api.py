@@ -245,10 +245,14 @@ async def test_operator_purges_what_a_deletion_would_not_keep(world):
 
 
 @pytest.mark.parametrize(
-    ("fault", "has_copy", "status"),
-    [("disk_missing", True, 202), ("disk_missing", False, 403), ("disk_locked", True, 403)],
+    ("fault", "has_copy", "remedy"),
+    [
+        ("disk_missing", True, "an administrator must purge"),
+        ("disk_missing", False, "without --purge, or ask"),
+        ("disk_locked", True, "without --purge, or ask"),
+    ],
 )
-async def test_operator_purges_a_vm_that_only_a_purge_deletes(world, fault, has_copy, status):
+async def test_operator_cannot_purge_a_vms_only_data(world, fault, has_copy, remedy):
     vm = world.state.find(Vm, running_vm(world))
     change(world, Vm, status=replace(vm.status, fault=problem(fault, "")))
     now = world.clock.now()
@@ -259,11 +263,12 @@ async def test_operator_purges_a_vm_that_only_a_purge_deletes(world, fault, has_
     world.state.put(series, world.state.revision)
     operator = token_of(world, make_user(world, "ada", {"default": Role.OPERATOR}))
 
-    await world.call(
-        "DELETE vms/web-1?purge=true", None, status, authorization=f"Bearer {operator}"
+    refusal = await world.call(
+        "DELETE vms/web-1?purge=true", None, 403, authorization=f"Bearer {operator}"
     )
 
-    assert world.state.find(Vm, vm.id).deleting is (status == 202)
+    assert remedy in refusal["detail"]
+    assert not world.state.find(Vm, vm.id).deleting
 
 
 async def test_nothing_is_kept_or_undeleted_before_the_upgrade_is_finalized(world):
