@@ -29,6 +29,8 @@ class Inventory:
         self.transport = transport
         self.tenant = tenant
         self.expected: dict[tuple[str, str], Fields] = {}
+        # The kinds that ``readable`` has found the caller may not list.
+        self.forbidden: set[str] = set()
         self._lists: dict[str, list[Fields]] = {}
         self._indexes: dict[str, dict[str, list[Fields]]] = {}
 
@@ -73,6 +75,8 @@ class Inventory:
         except ApiError as error:
             if error.problem.status not in (HTTPStatus.FORBIDDEN, HTTPStatus.NOT_FOUND):
                 raise
+            if error.problem.status == HTTPStatus.FORBIDDEN:
+                self.forbidden.add(kind)
         return []
 
     def named(self, kind: str, reference: str) -> list[Fields]:

@@ -436,6 +436,8 @@ def _loss(inventory: Inventory, difference: Difference) -> str:
     old, new = difference.old, difference.new
     if difference.path == ("labels",):
         selectors = [standby["labels"].items() for standby in inventory.readable("standby")]
+        if "standby" in inventory.forbidden and not old.items() <= new.items():
+            return "its standby copies may be deleted, which takes standbys:read to rule out"
         was, stays = (any(s and s <= labels.items() for s in selectors) for labels in (old, new))
         return "no standby selects it then, so its copies are deleted" if was and not stays else ""
     if difference.path == ("expiry", "until"):

@@ -85,6 +85,20 @@ def test_what_deletes_backups_or_copies_needs_consent_or_warns(team):
     team.assert_no_drift()
 
 
+def test_key_that_cannot_read_standbys_is_warned_of_a_changed_label(team, tmp_path):
+    applied(team, "vm: [{name: web, labels: {copy: db}, spec: {SIZE}}]")
+    team.run("service-account", "create", "vms")
+    team.run("service-account", "grant", "vms", "operator", "--in", team.environ["NOVACRON_TENANT"])
+    scopes = ("--scope", "vms:read", "--scope", "vms:write")
+    team.run("api-key", "create", "vms", "--service-account", "vms", *scopes, "-o", "json")
+    token = json.loads(team.stdout)["token"]
+    limited = Team(team.environ | {"NOVACRON_TOKEN": token}, tmp_path / "limited")
+
+    for labels, is_warned in (("copy: all", True), ("copy: db, tier: one", False)):
+        limited.write(f"vm: [{{name: web, labels: {{{labels}}}, spec: {{{SIZE}}}}}]")
+        assert ("standbys:read" in limited.plan()) == is_warned
+
+
 def test_new_cloud_init_does_not_bring_a_replaced_template_into_a_group(team):
     applied(
         team,
