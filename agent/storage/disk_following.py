@@ -282,7 +282,7 @@ class DiskFollowing:
                 del self._offline_copies[vm_id]
                 copying.result()  # raises what went wrong
             return self.is_complete_name(vm_id, each.new.name)
-        if await self.was_switched(desired, each):
+        if await self.was_switched(desired, each) or await self._is_only_file(each):
             await self._fence.record_complete_file(vm_id, each.new.name)
             return True
         if self._exports.is_open(short_name(each.old)):
@@ -297,6 +297,14 @@ class DiskFollowing:
         seen = await self._disks.definitions(desired.domain_name, wanted)
         disks = () if seen.persistent is None else seen.persistent.disks
         return any(disk.layers and disk.layers[-1].file == each.new for disk in disks)
+
+    async def _is_only_file(self, each: FollowedDisk) -> bool:
+        """Return whether the old file is gone, which happens only once the new one is complete.
+
+        A restored control plane may ask for the copy again, on a node that never made it.
+        """
+        content = await self._disks.content(each.new.pool, [each.old.name, each.new.name])
+        return each.new.name in content.sizes_bytes and each.old.name not in content.sizes_bytes
 
     async def _copy_offline(self, vm_id: str, each: FollowedDisk) -> None:
         try:

@@ -18,7 +18,13 @@ from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.disks import update_volumes
 from controlplane.commands.vm.found_disks import Found, has_other_image
-from shared.derived.vm_properties import change_of_file, disk_of_file, disks_change, files_of
+from shared.derived.vm_properties import (
+    change_of_file,
+    disk_of_file,
+    disks_change,
+    files_of,
+    switches_pool,
+)
 from shared.model import Node, Vm
 from shared.parts.attachments import VmSnapshot
 from shared.records.volumes import Volume
@@ -35,8 +41,10 @@ def with_copied_disks(
     It stays as it is if its node can report all that has changed since the backup.
     """
     newer = copy.vm
-    if not (has_level(transaction, REVIEW_LEVEL) and _describes_disks(copy, vm, node, guest)):
+    if not has_level(transaction, REVIEW_LEVEL):
         return vm
+    if not _describes_disks(copy, vm, node, guest):
+        return vm if guest is None else _with_earlier_moves(transaction, vm, copy, node, guest)
     moved, was_changing = _moved_disks(vm, newer), _is_changing(vm)
     is_later = continues_backup(transaction.cluster(), copy)
     is_outdated = is_later and (was_changing or _has_other_files(vm, newer, runs=bool(guest)))
@@ -67,6 +75,33 @@ def with_copied_disks(
         vm = replace(vm, generation_id=newer.generation_id)
     spec = replace(vm.spec, disks=(*vm.spec.disks, *added))
     return _with_chains(transaction, replace(vm, spec=spec, disks=state), copy)
+
+
+def copy_for_guest(
+    transaction: Transaction, copy: RecordCopy, node_name: str, guest: Found
+) -> RecordCopy:
+    """Return a copy as one of a guest's node, if the guest has migrated there with its files."""
+    return replace(copy, node=node_name) if _has_bases(transaction, copy, guest) else copy
+
+
+def _has_bases(transaction: Transaction, copy: RecordCopy, guest: Found) -> bool:
+    """Return whether a guest uses a later copy's lowest files, which each disk move renames."""
+    used = {name for files in guest for name in files}
+    is_later = continues_backup(transaction.cluster(), copy) and not switches_pool(copy.vm)
+    return is_later and bool(used) and all(files[0] in used for files in _chains(copy.vm).values())
+
+
+def _with_earlier_moves(
+    transaction: Transaction, vm: Vm, copy: RecordCopy, node: Node, guest: Found
+) -> Vm:
+    """Return a VM with the finished moves in a copy that was made amid another change."""
+    moved = _moved_disks(vm, copy.vm)
+    is_plain = not (_is_changing(vm) or _is_special(vm) or _is_special(copy.vm))
+    if not (moved and is_plain and _has_bases(transaction, copy, guest)):
+        return vm
+    if any(claim_key(transaction, key, vm.tenant) for key in moved.values() if key):
+        return vm
+    return _with_moves(transaction, vm, copy, node)
 
 
 def _with_chains(transaction: Transaction, vm: Vm, copy: RecordCopy) -> Vm:

@@ -21,7 +21,8 @@ from shared.derived.vm_properties import (
     is_watched,
     ports_of,
 )
-from shared.model import AttemptState, Node, ObservedPower, Vm
+from shared.journals.backups import RestoreJournal
+from shared.model import AttemptState, Node, ObservedPower, Operation, OperationStep, Vm
 from shared.parts.restores import UnrecordedVm
 from shared.records.cloud_init import SealedSeed
 from shared.records.cluster import Cluster
@@ -52,6 +53,7 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     are the periods whose records earlier restores had lost. With ``deleted_at``, it is a deleted
     VM, and ``vm`` has the deletion; if ``node`` has taken it over since, ``volumes_node`` names the
     node on which it left its volumes. ``member`` and ``series`` are those of a recovery plan's VM.
+    ``restore`` is the live restore from whose vault its disks still read, without its progress.
     """
 
     vm: Vm
@@ -70,6 +72,7 @@ class RecordCopy(Struct, frozen=True, kw_only=True):
     volumes_node: str = ""
     member: RecoveryMember | None = None
     series: StandbySeries | None = None
+    restore: Operation | None = None
 
 
 def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
@@ -101,6 +104,21 @@ def copy_of(state: ClusterState, vm: Vm) -> RecordCopy | None:
         gaps=gaps_of(state.cluster()),
         member=member and member.lasting,
         series=series,
+        restore=_live_restore(state, vm),
+    )
+
+
+def _live_restore(state: ClusterState, vm: Vm) -> Operation | None:
+    claim = vm.status.backup if vm.disks.lazy else None
+    operation = None if claim is None else state.find(Operation, claim.operation)
+    if operation is None or operation.parent or not isinstance(operation.saga, RestoreJournal):
+        return None
+    return replace(
+        operation,
+        phase="",
+        steps=tuple(OperationStep(name=it.name, no_return=it.no_return) for it in operation.steps),
+        updated_at=operation.created_at,
+        saga=replace(operation.saga, copied=0),
     )
 
 

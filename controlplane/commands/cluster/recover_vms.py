@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from controlplane.commands.cluster.copied_records import put_images, put_secrets
 from controlplane.commands.cluster.found_deletions import last_generation
 from controlplane.commands.cluster.found_keys import claim_key
+from controlplane.commands.cluster.found_restores import on_overlays, with_resumed_restore
 from controlplane.commands.cluster.record_copy import RecordCopy
 from controlplane.commands.cluster.recovery import SettleVm
 from controlplane.commands.cluster.restored_vm import restored_vm
@@ -150,6 +151,8 @@ class _Recovery:
         put_images(transaction, self._copy, vm.tenant, order.replicas, self._notes)
         transaction.audit(RECOVER, vm.id, order.by, vm.tenant)
         transaction.event("vm.recovered", vm.id, order.by, tenant=vm.tenant, name=vm.name)
+        if self._copy.restore is not None and not vm.deleting:
+            vm = with_resumed_restore(transaction, on_overlays(vm), self._copy, order.by)
         put_vm(transaction, self._with_member(with_found_mark(transaction, vm)))
         reported_by = frozenset(order.reported_by)
         SettleVm(vm_id=vm.id, seen=order.seen, reported_by=reported_by, by=order.by).decide(

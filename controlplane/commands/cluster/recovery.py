@@ -10,7 +10,7 @@ from __future__ import annotations
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.found_chains import with_copied_disks
+from controlplane.commands.cluster.found_chains import copy_for_guest, with_copied_disks
 from controlplane.commands.cluster.found_changes import with_copied_changes, within_maxima
 from controlplane.commands.cluster.found_deletions import give_up_record, is_overtaken
 from controlplane.commands.cluster.found_filters import keep_filters
@@ -22,6 +22,13 @@ from controlplane.commands.cluster.found_firmware import (
 from controlplane.commands.cluster.found_moves import with_found_move
 from controlplane.commands.cluster.found_nics import keep_added_nics
 from controlplane.commands.cluster.found_removals import without_removed_disks
+from controlplane.commands.cluster.found_restores import (
+    has_lost_restore,
+    on_overlays,
+    seen_on_overlays,
+    with_resumed_restore,
+    without_finished_restore,
+)
 from controlplane.commands.cluster.found_settings import with_copied_image, with_settings_of_guest
 from controlplane.commands.cluster.found_snapshots import (
     is_newer,
@@ -149,6 +156,20 @@ class SettleVm(Struct, frozen=True, kw_only=True):
 
     def _settle(self, transaction: Transaction, vm: Vm) -> None:
         place = locate(self.seen, attempt_generation(vm))
+        if self.copy is None or not isinstance(place, Located):
+            self._decide_place(transaction, vm)
+            return
+        found = place.seen
+        copy = copy_for_guest(transaction, self.copy, found.node_name, found.sighting.disks)
+        if (ended := without_finished_restore(transaction, vm, copy)) is not vm:
+            put_vm(transaction, vm := ended)
+        if has_lost_restore(transaction, vm, copy, found):
+            self._resume_restore(transaction, vm, copy)
+        else:
+            replace(self, copy=copy)._decide_place(transaction, vm)
+
+    def _decide_place(self, transaction: Transaction, vm: Vm) -> None:
+        place = locate(self.seen, attempt_generation(vm))
         vm = self._with_copy(transaction, vm, place if isinstance(place, Located) else None)
         runs = isinstance(place, Located) and not place.at_rest
         if vm.moved or (self.copy is not None and self.copy.vm.moved):
@@ -174,6 +195,14 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             self._recover_stopped(transaction, vm, place)
         else:
             self._follow(transaction, vm, place)
+
+    def _resume_restore(self, transaction: Transaction, vm: Vm, copy: RecordCopy) -> None:
+        put_vm(transaction, vm := on_overlays(vm))
+        plain = replace(copy, vm=on_overlays(copy.vm), restore=None)
+        seen = tuple(seen_on_overlays(each, copy) for each in self.seen)
+        replace(self, copy=plain, seen=seen)._decide_place(transaction, vm)
+        if (vm := transaction.vm(vm.id)).status.unproven is None:
+            put_vm(transaction, with_resumed_restore(transaction, vm, copy, self.by))
 
     def _with_copy(self, transaction: Transaction, vm: Vm, place: Located | None) -> Vm:
         """Return the VM with the changes since the backup that only its record copy shows."""

@@ -127,7 +127,8 @@ def _paused_one(
         )
     if paused.sighting.departing:
         return Undecided(
-            f"it is paused on {paused}, which had started to migrate it to another node"
+            f"it is paused on {paused}, which had started to migrate it to another node: if no "
+            "other node has it, power it off there (virsh destroy), and start the VM"
         )
     if paused.generation < recorded_generation:
         return Undecided(f"it is paused on {paused}, but the backup records a newer generation")
