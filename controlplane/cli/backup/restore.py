@@ -170,7 +170,8 @@ def restore(
     **options: Any,
 ) -> None:
     """Restore a backup as a new VM, in place, or as a volume. --over needs a stopped VM, and keeps
-    its current disks as a snapshot, for as long as a deleted VM's (by default three days).
+    its current disks as a snapshot, for as long as a deleted VM's (by default three days), unless
+    their pool is low on space.
 
     --cloud (a preview) uploads the disks to AWS or OpenStack, and creates the VM there. It takes
     only --name, --flavor, --nic and --allow-clear.

@@ -169,7 +169,7 @@ def check_all_known(transaction: Transaction) -> None:
     if names := sorted(node.name for node in transaction.nodes() if node.recovery.unrecorded):
         raise StateConflict(
             f"since the cluster was restored, {', '.join(names)} has guests without a record, one "
-            "of which may be this VM: adopt or delete them first (novacron doctor)"
+            "of which may be this VM: recover them first (novacron cluster restore-review)"
         )
 
 
