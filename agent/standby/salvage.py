@@ -10,6 +10,7 @@ from agent.hypervisor.disk_plan import WantedDisk, chain_of
 from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
 from shared.derived.states import RUNNING_POWERS
+from shared.derived.vm_properties import change_of_file, disk_of_file
 from shared.errors import DiskMissing
 from shared.messages.standby_orders import SalvageDisk, StandbyJobState
 from shared.messages.vault import Stage
@@ -29,7 +30,11 @@ class Salvages:
             return StandbyJobState(stage=Stage.WAITING)
         pool, name = order.file.pool, order.file.name
         content = await self._disks.content(pool, (name, *order.tops))
-        if name not in content.below:
+        own = [each for each in content.sizes_bytes if disk_of_file(each) == disk_of_file(name)]
+        if later := [each for each in own if each != name]:
+            # A restored control plane repeats the order, and a guest has used the volume since.
+            name = max(later, key=change_of_file)
+        elif name not in content.below:
             top = next((each for each in order.tops if each in content.sizes_bytes), None)
             if top is None:
                 raise DiskMissing(f"pool {pool!r} no longer has a file of disk {order.disk!r}")

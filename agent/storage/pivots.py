@@ -417,10 +417,11 @@ def was_made(pivot: DiskPivot, volumes: PoolVolumes, defined: Collection[str]) -
     """Return whether a stopped VM continues in a pivot's new file.
 
     ``defined`` are the top files in this node's definition of the domain. An overlay counts once it
-    has its backing file: it is blank unless the guest has written to it.
+    has its backing file: it is blank unless the guest has written to it. A migration may have
+    flattened it since, if a restored backup repeats the pivot.
     """
     if pivot.new not in volumes.sizes_bytes:
         return False
     if pivot.is_overlay:
-        return pivot.new in volumes.below
+        return pivot.new in volumes.below or pivot.old not in volumes.sizes_bytes
     return pivot.old not in volumes.sizes_bytes or pivot.new in defined

@@ -469,6 +469,12 @@ async def test_salvage_waits_for_the_guests_end_and_covers_its_newest_file() -> 
         missing = replace(SALVAGE, file=file("volume-2.qcow2"), tops=(ROOT_2,))
         assert detail(await finish(node, missing)).startswith("disk_missing")
 
+        # A restored control plane repeats the order after a snapshot of the volume was merged.
+        later, storage = SALVAGE.file.name.replace(".", "+7."), node.state.storage
+        storage.pool("default")[later] = storage.pool("default").pop(SALVAGE.file.name)
+        storage.over["default", later] = storage.over.pop(("default", SALVAGE.file.name))
+        assert (await finish(node, SALVAGE)).chains[0].files == (ROOT, later)
+
 
 async def test_salvaged_files_outlive_a_later_stay_of_their_vm() -> None:
     async with running() as pair:

@@ -209,6 +209,7 @@ async def test_guest_that_its_user_has_paused_stays_paused() -> None:
         (True, {D: C}, D, False),
         (True, {D: C, E: ""}, D, False),
         (True, {D: C, E: D}, "", True),
+        (True, {E: ""}, "", True),
     ],
 )
 def test_files_tell_whether_a_stopped_vm_has_pivoted(
