@@ -198,7 +198,7 @@ class DiskSteps:
                     if before := before_snapshot(desired):  # the overlay may hide a newer file
                         await self._drift.check_newest(before)
                     if not _is_new(desired, disk):
-                        check_no_later_file(disk, pools[disk.pool])
+                        check_no_later_file(disk, pools[disk.pool], desired.term.epoch)
                     await self._disks.create_overlay(disk)
                 case Resize(disk):
                     await self._disks.resize_volume(disk.pool, disk.files[-1], disk.size_gib)
@@ -318,7 +318,7 @@ class DiskSteps:
         if await self._is_lost(desired, disk, pools):
             raise lost_top(disk)
         if isinstance(next_step_stopped((disk,), pools), CreateOverlay):
-            check_no_later_file(disk, pools[disk.pool])
+            check_no_later_file(disk, pools[disk.pool], desired.term.epoch)
             await self._disks.create_overlay(disk)
 
     async def _is_lost(

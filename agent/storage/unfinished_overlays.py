@@ -18,6 +18,9 @@ from shared.derived.vm_properties import change_of_file, disk_of_file, names_vol
 from shared.errors import DiskMissing, HypervisorError
 from shared.messages.protocol import Desired
 from shared.parts.attachments import PoolFile
+from shared.parts.restores import NUMBERS_PER_S
+
+_AFTER_RESTORE = "docs/disaster-recovery.md#vms-that-need-attention"
 
 
 async def unfinished_overlay(
@@ -45,16 +48,22 @@ def lost_top(disk: WantedDisk) -> DiskMissing:
         f"pool {disk.pool!r} lacks {disk.files[-1]!r}, the file with the newest data of disk "
         f"{disk.name!r}, and NovaCron does not replace it with an empty one: have an administrator "
         f"mount the pool's file system, put the file back, or restore a backup{older}. After a "
-        "restore of the cluster, see docs/disaster-recovery.md#vms-that-need-attention first"
+        f"restore of the cluster, see {_AFTER_RESTORE} first"
     )
 
 
-def check_no_later_file(disk: WantedDisk, pool: PoolVolumes) -> None:
-    """Raise HypervisorError if creating a volume's missing top file could hide newer data."""
-    top = disk.files[-1]
-    for name in sorted(pool.sizes_bytes) if names_volume(top) else ():
-        if disk_of_file(name) == disk_of_file(top) and change_of_file(name) > change_of_file(top):
+def check_no_later_file(disk: WantedDisk, pool: PoolVolumes, epoch: int) -> None:
+    """Raise HypervisorError if creating a missing top file could hide newer data.
+
+    A VM's own disk has such data only from before a restore of the cluster, which began ``epoch``.
+    """
+    top, floor = disk.files[-1], epoch * NUMBERS_PER_S if epoch > 1 else 0
+    help_at = "novacron volume recover --help" if names_volume(top) else _AFTER_RESTORE
+    for name in sorted(pool.sizes_bytes):
+        is_later = disk_of_file(name) == disk_of_file(top)
+        is_later = is_later and change_of_file(name) > change_of_file(top)
+        if is_later and (names_volume(top) or change_of_file(name) < floor):
             raise HypervisorError(
                 f"volume {top!r} in pool {disk.pool!r} is missing, and {name!r} is newer than the "
-                "record: restore the missing file, or see novacron volume recover --help"
+                f"record: restore the missing file, or see {help_at}"
             )

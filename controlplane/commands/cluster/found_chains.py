@@ -19,6 +19,7 @@ from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.disks import update_volumes
 from controlplane.commands.vm.found_disks import Found, has_other_image
 from shared.derived.vm_properties import (
+    all_files,
     change_of_file,
     disk_of_file,
     disks_change,
@@ -82,6 +83,17 @@ def copy_for_guest(
 ) -> RecordCopy:
     """Return a copy as one of a guest's node, if the guest has migrated there with its files."""
     return replace(copy, node=node_name) if _has_bases(transaction, copy, guest) else copy
+
+
+def without_live_discards(transaction: Transaction, vm: Vm, copy: RecordCopy | None) -> Vm:
+    """Return a VM that deletes no file of a later copy, as after a rollback that came too late."""
+    if vm.disks.lazy or vm.disks.move or copy is None:
+        return vm
+    if not (vm.disks.discarded and continues_backup(transaction.cluster(), copy)):
+        return vm
+    live = all_files(vm.id, copy.vm.spec, copy.vm.disks)
+    discarded = tuple(file for file in vm.disks.discarded if file not in live)
+    return replace(vm, disks=replace(vm.disks, discarded=discarded))
 
 
 def _has_bases(transaction: Transaction, copy: RecordCopy, guest: Found) -> bool:
@@ -163,7 +175,7 @@ def _describes_disks(copy: RecordCopy, vm: Vm, node: Node, guest: Found | None) 
     newer = copy.vm
     if copy.node != node.name or not is_newer(copy, vm, node.name):
         return False
-    if _is_special(vm) or _is_special(newer) or has_other_image(vm, newer):
+    if _is_special(vm, newer) or _is_special(newer) or has_other_image(vm, newer):
         return False
     ours, theirs = _chains(vm), _chains(newer)
     if guest is None:
@@ -181,10 +193,14 @@ def _is_changing(vm: Vm) -> bool:
     return bool(disks_change(vm) or vm.disks.pivot)
 
 
-def _is_special(vm: Vm) -> bool:
-    """Return whether more than a VM's files depends on how a change of its disks has ended."""
+def _is_special(vm: Vm, newer: Vm | None = None) -> bool:
+    """Return whether more than a VM's files depends on how a change of its disks has ended.
+
+    The firmware of a revert or restore is right if a ``newer`` record shows that it was made.
+    """
     if (before := vm.disks_before) is not None:
-        has_firmware = before.uefi_variables is not None or before.tpm_replaced
+        was_made = newer and before.state.rewound < vm.disks.rewound <= newer.disks.rewound
+        has_firmware = (before.uefi_variables is not None or before.tpm_replaced) and not was_made
         if has_firmware or before.refused or vm.next_image or vm.status.backup:
             return True
     return bool(vm.disks.lazy or vm.deleting or vm.adoption or vm.transit)

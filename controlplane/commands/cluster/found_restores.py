@@ -64,15 +64,18 @@ def seen_on_overlays(seen: ReportedDomain, copy: RecordCopy) -> ReportedDomain:
 
 
 def with_resumed_restore(transaction: Transaction, vm: Vm, copy: RecordCopy, by: Author) -> Vm:
-    """Open the last step of a copy's restore again, if a VM has that restore's overlays."""
-    lost, node = copy.restore, vm.status.node
-    if lost is None or node is None or not _overlays(copy.vm) <= _tops(vm):
+    """Open the last step of a copy's restore again, for the overlays of it that a VM has."""
+    lost, node, overlays = copy.restore, vm.status.node, _overlays(copy.vm)
+    chains = files_of(vm.id, vm.spec, vm.disks)
+    lazy = tuple(chain.disk for chain in chains if chain.files[-1] in overlays)
+    if lost is None or node is None or not lazy:
         return vm
     assert isinstance(lost.saga, RestoreJournal), "it is a restore"
     # The node may have begun to copy, into files that are named after this number.
-    state = replace(vm.disks, change=_on_overlays(copy.vm).disks.change, lazy=copy.vm.disks.lazy)
+    state = replace(vm.disks, change=_on_overlays(copy.vm).disks.change, lazy=lazy)
     following = with_own_files(replace(vm, disks=state))
-    change = max(vm.disks.change, following.disks.change)
+    # A node copies nothing for the change that has rewound the disks.
+    change = max(vm.disks.change, following.disks.change, vm.disks.rewound + 1)
     operation = new_saga(
         transaction,
         lost.kind,

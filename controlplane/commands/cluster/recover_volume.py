@@ -12,6 +12,7 @@ from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, require_level
 from shared.derived.vm_properties import change_of_file
 from shared.errors import StateConflict
+from shared.model import Operation
 from shared.parts.restores import NUMBERS_PER_S
 from shared.records.deleted import Deleted
 from shared.records.volumes import Volume
@@ -45,7 +46,7 @@ class RecoverVolume(Struct, frozen=True, kw_only=True, tag="recover_volume"):
                 f"volume {deleted.name!r} is recorded as deleted: undelete it first (novacron "
                 f"volume undelete {deleted.id})"
             )
-        if known is not None and (known.vm or known.deleting or known.restore):
+        if known and (known.vm or known.deleting or transaction.find(Operation, known.restore)):
             raise StateConflict(
                 f"volume {known.name!r} is attached, or is being deleted or restored: only a "
                 f"detached volume can get other files (novacron volume detach {known.name})"
@@ -75,6 +76,7 @@ class RecoverVolume(Struct, frozen=True, kw_only=True, tag="recover_volume"):
             node=transaction.node(self.node_id).id,
             files=self.files,
             pivot=None,
+            restore="",
             change=max(volume.change, cluster.epoch * NUMBERS_PER_S),
             salvage=volume.salvage and replace(volume.salvage, tops=()),
             key=self.key,

@@ -7,10 +7,16 @@ be decided on stays as it is. A record that a deletion or an undelete has overta
 
 from __future__ import annotations
 
+from collections.abc import Callable
+
 from msgspec import Struct
 from msgspec.structs import replace
 
-from controlplane.commands.cluster.found_chains import copy_for_guest, with_copied_disks
+from controlplane.commands.cluster.found_chains import (
+    copy_for_guest,
+    with_copied_disks,
+    without_live_discards,
+)
 from controlplane.commands.cluster.found_changes import with_copied_changes, within_maxima
 from controlplane.commands.cluster.found_deletions import give_up_record, is_overtaken
 from controlplane.commands.cluster.found_filters import keep_filters
@@ -66,6 +72,7 @@ from controlplane.commands.vm.locate_vm import (
     ReleasedDomain,
     ReportedDomain,
     Undecided,
+    VmLocation,
     is_stopped,
     locate,
 )
@@ -99,6 +106,8 @@ from shared.parts.restores import NUMBERS_PER_S, NodeRecovery, Unproven, Unrecor
 
 # An event names at most this many of a node's VMs without a record; the node's record has all.
 UNRECORDED_NAMED_MAX = 20
+
+_Settle = Callable[["SettleVm", Transaction, Vm, Located], None]
 
 
 class StoredFiles(Struct, frozen=True, kw_only=True):
@@ -156,20 +165,38 @@ class SettleVm(Struct, frozen=True, kw_only=True):
 
     def _settle(self, transaction: Transaction, vm: Vm) -> None:
         place = locate(self.seen, attempt_generation(vm))
-        if self.copy is None or not isinstance(place, Located):
-            self._decide_place(transaction, vm)
+        if isinstance(place, Located):
+            self._amid_restore(transaction, vm, place, SettleVm._settle_at)
+        else:
+            self._settle_at(transaction, vm, place)
+
+    def _amid_restore(
+        self, transaction: Transaction, vm: Vm, place: Located, settle: _Settle
+    ) -> None:
+        """Call ``settle`` for a VM whose live restore may have begun or ended since the backup."""
+        if self.copy is None:
+            settle(self, transaction, vm, place)
             return
-        found = place.seen
-        copy = copy_for_guest(transaction, self.copy, found.node_name, found.sighting.disks)
+        seen = place.seen
+        copy = copy_for_guest(transaction, self.copy, seen.node_name, seen.sighting.disks)
         if (ended := without_finished_restore(transaction, vm, copy)) is not vm:
             put_vm(transaction, vm := ended)
-        if has_lost_restore(transaction, vm, copy, found):
-            self._resume_restore(transaction, vm, copy)
+        if not has_lost_restore(transaction, vm, copy, seen):
+            settle(replace(self, copy=copy), transaction, vm, place)
+        elif not (place.at_rest or seen.sighting.disks):
+            self._hold(transaction, vm, f"{seen.node_name} cannot read its disks from QEMU")
         else:
-            replace(self, copy=copy)._decide_place(transaction, vm)
+            put_vm(transaction, vm := on_overlays(vm))
+            plain = replace(self, copy=replace(copy, vm=on_overlays(copy.vm), restore=None))
+            settle(plain, transaction, vm, replace(place, seen=seen_on_overlays(seen, copy)))
+            if (vm := transaction.vm(vm.id)).status.unproven is None:
+                put_vm(transaction, with_resumed_restore(transaction, vm, copy, self.by))
 
-    def _decide_place(self, transaction: Transaction, vm: Vm) -> None:
-        place = locate(self.seen, attempt_generation(vm))
+    def _settle_late(self, transaction: Transaction, vm: Vm, place: Located) -> None:
+        take = self._recover_stopped if place.at_rest else self._follow
+        take(transaction, self._with_copy(transaction, vm, place), place)
+
+    def _settle_at(self, transaction: Transaction, vm: Vm, place: VmLocation) -> None:
         vm = self._with_copy(transaction, vm, place if isinstance(place, Located) else None)
         runs = isinstance(place, Located) and not place.at_rest
         if vm.moved or (self.copy is not None and self.copy.vm.moved):
@@ -195,14 +222,6 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             self._recover_stopped(transaction, vm, place)
         else:
             self._follow(transaction, vm, place)
-
-    def _resume_restore(self, transaction: Transaction, vm: Vm, copy: RecordCopy) -> None:
-        put_vm(transaction, vm := on_overlays(vm))
-        plain = replace(copy, vm=on_overlays(copy.vm), restore=None)
-        seen = tuple(seen_on_overlays(each, copy) for each in self.seen)
-        replace(self, copy=plain, seen=seen)._decide_place(transaction, vm)
-        if (vm := transaction.vm(vm.id)).status.unproven is None:
-            put_vm(transaction, with_resumed_restore(transaction, vm, copy, self.by))
 
     def _with_copy(self, transaction: Transaction, vm: Vm, place: Located | None) -> Vm:
         """Return the VM with the changes since the backup that only its record copy shows."""
@@ -261,9 +280,12 @@ class SettleVm(Struct, frozen=True, kw_only=True):
         if self.copy is not None:
             before = vm.disks.rewound
             vm = without_removed_disks(transaction, vm, self.copy)
-            vm = with_copied_disks(transaction, vm, self.copy, transaction.node(place.seen.node_id))
+            node = transaction.node(place.seen.node_id)
+            vm = with_copied_disks(transaction, vm, self.copy, node)
             is_rewound = vm.disks.rewound > before
-            vm = with_copied_image(transaction, vm, self.copy, place.seen.node_name, self.by)
+            imaged = with_copied_image(transaction, vm, self.copy, node.name, self.by)
+            if imaged is not vm:  # Only now can a container's other disks follow.
+                vm = with_copied_disks(transaction, imaged, self.copy, node)
             vm = with_hold_for_lost_changes(transaction, vm, self.copy, before)
         power, caveat = Power.STOPPED if settings_hold(vm) or data_hold(vm) else vm.spec.power, ""
         found = place.seen.sighting
@@ -326,6 +348,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     ) -> None:
         power = Power.STOPPED if has_migrated(vm) or vm.moved else power
         vm = without_past_discards(vm, place.seen.generation)
+        vm = without_live_discards(transaction, vm, self.copy)
         vm = with_found_firmware(transaction, vm, place.seen.sighting, self.copy)
         seen, before = place.seen, vm.status
         attempt = Attempt(
@@ -394,7 +417,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             later = [seen for seen in elsewhere if seen.generation > attempt_generation(vm)]
             ran = [seen for seen in later if seen.sighting.end is EndState.DOWN]
             if _is_unused(transaction, vm) and isinstance(place := locate(ran, 0), Located):
-                self._recover_stopped(transaction, self._with_copy(transaction, vm, place), place)
+                self._amid_restore(transaction, vm, place, SettleVm._settle_late)
                 return
             self._compare_released(transaction, vm)
             return
@@ -411,7 +434,7 @@ class SettleVm(Struct, frozen=True, kw_only=True):
             return
         place = locate(active, attempt_generation(vm))
         if isinstance(place, Located):
-            self._follow(transaction, self._with_copy(transaction, vm, place), place)
+            self._amid_restore(transaction, vm, place, SettleVm._settle_late)
         else:
             self._hold(transaction, vm, place.why if isinstance(place, Undecided) else "")
 

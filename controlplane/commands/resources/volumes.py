@@ -16,7 +16,7 @@ from controlplane.commands.upgrade import IMAGES_LEVEL, require_level
 from shared.derived.disk_merges import files_after_pivot
 from shared.derived.problems import named
 from shared.errors import NotFound, StateConflict
-from shared.model import Node, Vm
+from shared.model import Node, Operation, Vm
 from shared.parts.disk_moves import DiskPivot
 from shared.records.volumes import Volume
 
@@ -86,7 +86,7 @@ class DeleteVolume(Struct, frozen=True, kw_only=True, tag="delete_volume"):
                 f"volume {volume.name!r} is attached to {holder}: detach it first (novacron volume "
                 f"detach {volume.name})"
             )
-        if volume.restore:
+        if transaction.find(Operation, volume.restore) is not None:
             raise StateConflict(
                 f"{volume.restore} is still restoring volume {volume.name!r}: cancel that instead "
                 f"(novacron op cancel {volume.restore})"

@@ -60,8 +60,9 @@ from shared.errors import (
     ValidationFailed,
 )
 from shared.messages.protocol import VmReport
-from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Power, Vm
+from shared.model import AttemptState, DisksBefore, DiskSpec, Node, Operation, Power, Vm
 from shared.parts.attachments import DiskFiles, DiskState, PoolFile, UnconfirmedTop
+from shared.parts.restores import NUMBERS_PER_S
 from shared.parts.spec_parts import CDROMS_MAX, Cdrom
 from shared.parts.tpm import EncryptedFirmware
 from shared.records.pools import Pool
@@ -119,9 +120,7 @@ class AttachVolume(Struct, frozen=True, kw_only=True, tag="attach_volume"):
         if volume is None or volume.deleting:
             raise NotFound(f"there is no volume {self.volume_id}")
         if volume.restore:
-            raise StateConflict(
-                f"{volume.restore} is still restoring volume {volume.name!r}: wait for it to finish"
-            )
+            raise StateConflict(_why_unrestored(transaction, volume))
         if volume.salvage is not None and volume.salvage.tops:
             raise StateConflict(
                 f"the node of volume {volume.name!r} was lost, and has not come back online yet"
@@ -417,6 +416,15 @@ def with_disk_report(transaction: Transaction, vm: Vm, report: VmReport) -> Vm:
     return _rolled_back(transaction, marked, vm.disks_before)
 
 
+def _why_unrestored(transaction: Transaction, volume: Volume) -> str:
+    if transaction.find(Operation, volume.restore) is not None:
+        return f"{volume.restore} is still restoring volume {volume.name!r}: wait for it to finish"
+    return (
+        f"volume {volume.name!r} may be incomplete, since the control plane was lost during its "
+        "restore: delete it and repeat that, or if a guest has used it, see novacron volume recover"
+    )
+
+
 def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
     """Return a VM with its earlier disks; files created for the refused change are discarded.
 
@@ -428,6 +436,10 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
         volume = None if disk.volume is None else transaction.find(Volume, disk.volume)
         if volume is not None and disk.name not in wanted:
             new_files -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
+    cluster = transaction.cluster()
+    floor = cluster.epoch * NUMBERS_PER_S if cluster and cluster.restored else 0
+    if before.state.rewound < vm.disks.rewound < floor:
+        new_files.clear()  # A restored backup has repeated it, and a guest may have used them.
     new_files.update(discarded_memory(vm.disks, before.state))
     update_volumes(transaction, before.disks)
     discarded = (*before.state.discarded, *sorted(new_files, key=_pool_and_name))

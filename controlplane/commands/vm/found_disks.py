@@ -317,7 +317,7 @@ def _with_volume(transaction: Transaction, vm: Vm, volume: Volume, files: tuple[
     )
     own = _own_files(files)
     recorded = (*vm.disks.files, DiskFiles(disk=name, files=own))
-    attached = replace(volume, vm=vm.id, disk=name, deleting=False, pivot=None)
+    attached = replace(volume, vm=vm.id, disk=name, deleting=False, pivot=None, restore="")
     transaction.put(replace(attached, updated_at=transaction.now))
     spec = replace(vm.spec, disks=(*vm.spec.disks, disk))
     return replace(

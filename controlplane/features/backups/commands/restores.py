@@ -257,6 +257,15 @@ def assign_node(node_id: str) -> Effect:
     return effect
 
 
+def use_target(target_id: str) -> Effect:
+    """Record another target that has the restore's backup."""
+
+    def effect(transaction: Transaction, operation: Operation) -> Operation:
+        return replace(operation, saga=replace(journal_of(operation), target=target_id))
+
+    return effect
+
+
 def note_fetching(transaction: Transaction, operation: Operation) -> Operation:
     """Record that the node has begun to fetch."""
     return replace(operation, saga=replace(journal_of(operation), fetching=True))

@@ -32,6 +32,7 @@ from controlplane.features.backups.commands.restores import (
     note_fetching,
     release_vm,
     release_volume,
+    use_target,
 )
 from controlplane.sagas.context import (
     AlreadyComplete,
@@ -54,7 +55,7 @@ from shared.journals.backups import RestoreJournal
 from shared.messages.backup_orders import EndFetching, FetchDisks, FollowDisks
 from shared.messages.vault import Accepted, EndJob, OfferDisks, Stage, VaultJobState, VaultPlace
 from shared.model import AttemptState, Node, NodeState, Power, Problem, Vm
-from shared.records.backups import BackupTarget
+from shared.records.backups import BackupSeries, BackupTarget, series_id
 from shared.records.volumes import Volume
 from shared.runtime.timeouts import TIMEOUT_FACTOR
 
@@ -221,6 +222,8 @@ async def _follow(context: StepContext) -> Outcome:
     if vm is None or vm.deleting or (journal.copied and not disks_change(vm)):
         await _end_at_vault(context, journal)
         return Done(free_vm)
+    if context.state.find(BackupTarget, journal.target) is None:
+        return await _find_target(context, journal)
     why = await _keep_open(context, vm)
     if operation.parent is not None:
         return await poll_again("the VM is on trial, and its disks are not worth a copy")
@@ -341,6 +344,15 @@ def _request(context: StepContext, journal: RestoreJournal) -> OfferDisks:
         disks=tuple(disk.disk for disk in journal.disks),
         allow_damaged=journal.allow_damaged,
     )
+
+
+async def _find_target(context: StepContext, journal: RestoreJournal) -> Outcome:
+    """Wait for a target that a restored control plane lacks; its adoption gives it another id."""
+    for stored in context.state.all_of(BackupTarget):
+        series = context.state.find(BackupSeries, series_id(journal.vm, stored.record.id))
+        if series is not None and any(backup.id == journal.backup for backup in series.backups):
+            return Writes(use_target(series.target))
+    return await poll_again(f"no target has {journal.backup}: run novacron backup target adopt")
 
 
 async def _keep_open(context: StepContext, vm: Vm) -> str:
