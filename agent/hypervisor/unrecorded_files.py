@@ -17,6 +17,11 @@ from shared.parts.attachments import PoolFile
 from shared.parts.restores import NUMBERS_PER_S
 
 
+def restored_floor(desired: Desired) -> int:
+    """Return the number below which a VM's files are from before a restore; 0 without one."""
+    return desired.term.epoch * NUMBERS_PER_S if was_restored(desired) else 0
+
+
 def was_restored(desired: Desired) -> bool:
     """Return whether a VM's record comes from a backup, which has raised its numbers."""
     return desired.term.epoch > 1 and desired.disks.change >= desired.term.epoch * NUMBERS_PER_S

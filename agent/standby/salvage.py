@@ -11,7 +11,7 @@ from agent.hypervisor.disks import GuestDisks
 from agent.hypervisor.port import Hypervisor
 from shared.derived.states import RUNNING_POWERS
 from shared.derived.vm_properties import change_of_file, disk_of_file
-from shared.errors import DiskMissing
+from shared.errors import DiskMissing, HypervisorError
 from shared.messages.standby_orders import SalvageDisk, StandbyJobState
 from shared.messages.vault import Stage
 from shared.parts.attachments import DiskFiles, PoolFile
@@ -31,9 +31,12 @@ class Salvages:
         pool, name = order.file.pool, order.file.name
         content = await self._disks.content(pool, (name, *order.tops))
         own = [each for each in content.sizes_bytes if disk_of_file(each) == disk_of_file(name)]
-        if later := [each for each in own if each != name]:
+        newest = max(own, key=change_of_file, default=name)
+        if change_of_file(newest) > change_of_file(name):
             # A restored control plane repeats the order, and a guest has used the volume since.
-            name = max(later, key=change_of_file)
+            if not set(own) <= set(chain_of(newest, content)):
+                raise HypervisorError(f"{newest!r} may be incomplete: see novacron volume recover")
+            name = newest
         elif name not in content.below:
             top = next((each for each in order.tops if each in content.sizes_bytes), None)
             if top is None:

@@ -39,6 +39,7 @@ from agent.hypervisor.disk_plan import (
 )
 from agent.hypervisor.disks import GuestDisks, read_pools
 from agent.hypervisor.port import Hypervisor
+from agent.hypervisor.unrecorded_files import restored_floor
 from agent.pools.markers import PoolMarkers
 from agent.storage.disk_headers import DiskHeaders
 from agent.storage.disk_obstacles import before_snapshot, check_jobs, merged_by_others
@@ -198,7 +199,7 @@ class DiskSteps:
                     if before := before_snapshot(desired):  # the overlay may hide a newer file
                         await self._drift.check_newest(before)
                     if not _is_new(desired, disk):
-                        check_no_later_file(disk, pools[disk.pool], desired.term.epoch)
+                        check_no_later_file(disk, pools[disk.pool], restored_floor(desired))
                     await self._disks.create_overlay(disk)
                 case Resize(disk):
                     await self._disks.resize_volume(disk.pool, disk.files[-1], disk.size_gib)
@@ -318,7 +319,7 @@ class DiskSteps:
         if await self._is_lost(desired, disk, pools):
             raise lost_top(disk)
         if isinstance(next_step_stopped((disk,), pools), CreateOverlay):
-            check_no_later_file(disk, pools[disk.pool], desired.term.epoch)
+            check_no_later_file(disk, pools[disk.pool], restored_floor(desired))
             await self._disks.create_overlay(disk)
 
     async def _is_lost(

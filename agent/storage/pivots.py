@@ -378,6 +378,9 @@ class Pivots:
             if desired.intent is not Intent.REMOVE:
                 _check_has_files(pivot, volumes)
             is_made = was_made(pivot, volumes, defined)
+            is_flat = is_made and pivot.is_overlay and pivot.new not in volumes.below
+            if is_flat and await self._disks.is_blank(pivot.pool, pivot.new):
+                raise DiskMissing(f"pool {pivot.pool!r} lacks {pivot.old!r}")
         known = facts if facts is not None and facts.pivot == pivot else PivotFacts(pivot=pivot)
         await self._fence.record_pivot(desired.vm_id, replace(known, is_made=is_made))
         return is_made

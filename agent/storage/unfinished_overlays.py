@@ -18,7 +18,6 @@ from shared.derived.vm_properties import change_of_file, disk_of_file, names_vol
 from shared.errors import DiskMissing, HypervisorError
 from shared.messages.protocol import Desired
 from shared.parts.attachments import PoolFile
-from shared.parts.restores import NUMBERS_PER_S
 
 _AFTER_RESTORE = "docs/disaster-recovery.md#vms-that-need-attention"
 
@@ -52,12 +51,12 @@ def lost_top(disk: WantedDisk) -> DiskMissing:
     )
 
 
-def check_no_later_file(disk: WantedDisk, pool: PoolVolumes, epoch: int) -> None:
+def check_no_later_file(disk: WantedDisk, pool: PoolVolumes, floor: int) -> None:
     """Raise HypervisorError if creating a missing top file could hide newer data.
 
-    A VM's own disk has such data only from before a restore of the cluster, which began ``epoch``.
+    A VM's own disk has such data only from before a restore of the cluster: below ``floor``.
     """
-    top, floor = disk.files[-1], epoch * NUMBERS_PER_S if epoch > 1 else 0
+    top = disk.files[-1]
     help_at = "novacron volume recover --help" if names_volume(top) else _AFTER_RESTORE
     for name in sorted(pool.sizes_bytes):
         is_later = disk_of_file(name) == disk_of_file(top)

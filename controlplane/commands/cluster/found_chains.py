@@ -199,7 +199,7 @@ def _is_special(vm: Vm, newer: Vm | None = None) -> bool:
     The firmware of a revert or restore is right if a ``newer`` record shows that it was made.
     """
     if (before := vm.disks_before) is not None:
-        was_made = newer and before.state.rewound < vm.disks.rewound <= newer.disks.rewound
+        was_made = newer and before.state.rewound < vm.disks.rewound == newer.disks.rewound
         has_firmware = (before.uefi_variables is not None or before.tpm_replaced) and not was_made
         if has_firmware or before.refused or vm.next_image or vm.status.backup:
             return True

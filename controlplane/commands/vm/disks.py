@@ -438,7 +438,7 @@ def _rolled_back(transaction: Transaction, vm: Vm, before: DisksBefore) -> Vm:
             new_files -= {PoolFile(pool=volume.pool, name=name) for name in volume.files}
     cluster = transaction.cluster()
     floor = cluster.epoch * NUMBERS_PER_S if cluster and cluster.restored else 0
-    if before.state.rewound < vm.disks.rewound < floor:
+    if before.state.rewound < vm.disks.rewound < floor <= vm.disks.change:
         new_files.clear()  # A restored backup has repeated it, and a guest may have used them.
     new_files.update(discarded_memory(vm.disks, before.state))
     update_volumes(transaction, before.disks)

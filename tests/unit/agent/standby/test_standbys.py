@@ -474,6 +474,8 @@ async def test_salvage_waits_for_the_guests_end_and_covers_its_newest_file() -> 
         storage.pool("default")[later] = storage.pool("default").pop(SALVAGE.file.name)
         storage.over["default", later] = storage.over.pop(("default", SALVAGE.file.name))
         assert (await finish(node, SALVAGE)).chains[0].files == (ROOT, later)
+        storage.pool("default")[later.replace("+7", "+8")] = 1  # A copy that has not finished.
+        assert "may be incomplete" in detail(await finish(node, SALVAGE))
 
 
 async def test_salvaged_files_outlive_a_later_stay_of_their_vm() -> None:

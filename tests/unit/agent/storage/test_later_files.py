@@ -14,22 +14,22 @@ ROOT, VOLUME = "vm-1-root", f"volume-{26 * '1'}"
 
 
 @pytest.mark.parametrize(
-    ("disk", "other", "epoch", "is_refused"),
+    ("disk", "other", "floor", "is_refused"),
     [
-        (VOLUME, f"{VOLUME}+9", 1, True),
-        (ROOT, f"{ROOT}+9", 1, False),
-        (ROOT, f"{ROOT}+9", 7, True),
-        (ROOT, f"{ROOT}+7001", 7, False),
-        (ROOT, f"{ROOT}+4", 7, False),
-        (ROOT, "vm-1-data+9", 7, False),
+        (VOLUME, f"{VOLUME}+9", 0, True),
+        (ROOT, f"{ROOT}+9", 0, False),
+        (ROOT, f"{ROOT}+9", 7000, True),
+        (ROOT, f"{ROOT}+7001", 7000, False),
+        (ROOT, f"{ROOT}+4", 7000, False),
+        (ROOT, "vm-1-data+9", 7000, False),
     ],
 )
 def test_later_file_of_a_volume_or_from_before_a_restore_is_not_hidden(
-    disk: str, other: str, epoch: int, is_refused: bool
+    disk: str, other: str, floor: int, is_refused: bool
 ) -> None:
     files = (f"{disk}.qcow2", f"{disk}+5.qcow2")
     wanted = WantedDisk(name="root", pool="default", size_gib=1, files=files)
     pool = PoolVolumes(sizes_bytes={files[0]: 1, f"{other}.qcow2": 1}, allocated_bytes={}, below={})
 
     with pytest.raises(HypervisorError, match="is newer") if is_refused else nullcontext():
-        check_no_later_file(wanted, pool, epoch)
+        check_no_later_file(wanted, pool, floor)
