@@ -29,6 +29,7 @@ VALUES: dict[tuple[str, str], set[str]] = {
         "tenant.key_refused",
     },
     ("actions.py", "entry.outcome.value"): {"acted", "would_act", "skipped"},
+    ("found_restores.py", "lost.kind"): {"vm.restore", "vm.import"},
     ("accounts.py", "word"): {"user", "service_account"},
     ("adoption.py", "report.power.value"): {
         *("absent", "running", "paused", "stopped", "shut_off", "crashed", "failed"),
