@@ -14,7 +14,7 @@ from shared.records.network.security_groups import SecurityGroup
 from shared.records.standbys import StandbySeries
 from shared.records.tpm import SavedFirmware, TpmState
 from shared.records.volumes import Volume
-from tests.worlds.samples.history import VM_ID
+from tests.worlds.samples.history import OPERATION, VM_ID
 from tests.worlds.samples.images import IMAGES
 from tests.worlds.samples.library import AT, LIBRARY
 from tests.worlds.samples.peers import DEPARTED
@@ -80,5 +80,6 @@ RECORD_COPIES = (
         gaps=((AT, AT),),
         deleted_at=AT,
         volumes_node="kvm2",
+        restore=OPERATION,
     ),
 )
