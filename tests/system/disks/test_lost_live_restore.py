@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import os
 import signal
 from collections.abc import Iterator
@@ -53,11 +54,10 @@ def test_restore_in_place_is_completed_after_its_vault_has_restarted(
     os.kill(vault, signal.SIGKILL)
     lab.start_replicas()
 
-    def is_resumed_and_done() -> bool:
-        lines = cluster.novacron("op ls --kind vm.restore", check=False).splitlines()
-        return any("succeeded" in line.lower() and "leader" in line for line in lines)
-
-    wait_for(is_resumed_and_done, "the end of the resumed restore")
+    wait_for(lambda: "Running" in cluster.novacron("vm ls", check=False), "the recovery")
+    newest, *_ = json.loads(cluster.novacron("op ls --kind vm.restore -o json"))["items"]
+    assert newest["by"] == "leader", "the restore had ended before etcd was lost"
+    cluster.novacron(f"op wait {newest['id']}")
     cluster.novacron("vm stop db")
     cluster.novacron("vm start db")
     assert NumberedBlocks.count(cluster.booted("db")) == saved
