@@ -46,7 +46,7 @@ from controlplane.commands.cluster.lost_changes import (
     with_hold_for_lost_changes,
     without_hold_for_lost_changes,
 )
-from controlplane.commands.cluster.record_copy import RecordCopy
+from controlplane.commands.cluster.record_copy import RecordCopy, continues_backup
 from controlplane.commands.conditions import with_condition, without_condition
 from controlplane.commands.node.node_off import ConfirmOff
 from controlplane.commands.operations import put_vm
@@ -307,13 +307,16 @@ class SettleVm(Struct, frozen=True, kw_only=True):
     def _follow(self, transaction: Transaction, vm: Vm, place: Located) -> None:
         """Make the record follow the running guest, and resume a paused one that should run.
 
-        An earlier migration may have left it paused, or its user.
+        An earlier migration may have left it paused, an I/O error, or its user.
         """
         power = vm.spec.power
         if place.seen.sighting.power is not ObservedPower.PAUSED:
             power = Power.RUNNING
         elif power is Power.STOPPED:
-            power = Power.PAUSED
+            copy = self.copy
+            is_later = copy is not None and continues_backup(transaction.cluster(), copy)
+            should_run = copy is not None and is_later and copy.vm.spec.power is Power.RUNNING
+            power = Power.RUNNING if should_run else Power.PAUSED
         chains = place.seen.sighting.disks
         is_vouched = self.copy is not None and is_newer(self.copy, vm, place.seen.node_name)
         if vm.disks.snapshots and not (chains or is_vouched):
