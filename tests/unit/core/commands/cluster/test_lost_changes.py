@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from controlplane.commands.cluster.record_copy import RecordCopy, copy_of
 from shared.derived.vm_properties import CHANGES_LOST, DATA_CONFIRMED, data_hold
+from shared.journals.migration import EndState
 from shared.model import (
     SCHEMA_LEVEL,
     AttemptState,
@@ -242,3 +243,26 @@ def test_a_hold_outlasts_another_restore_unless_the_guest_runs(source: str, runs
     else:
         story.put(vm)
     check_hold(story.settled(copy, *([(story.root,)] if runs else [])), "" if runs else "lacks")
+
+
+@pytest.mark.parametrize(
+    ("wanted", "as_of", "expected"),
+    [
+        (Power.RUNNING, (1, 101), Power.RUNNING),
+        (Power.PAUSED, (1, 101), Power.PAUSED),
+        (Power.RUNNING, (1, 100), Power.PAUSED),
+    ],
+)
+def test_paused_guest_that_was_started_since_resumes_if_its_copy_says_so(
+    wanted: Power, as_of: tuple[int, int], expected: Power
+) -> None:
+    story = Story()
+    vm = story.vm(story.vm_id)
+    story.put(replace(vm, spec=replace(vm.spec, power=Power.STOPPED)))
+    newer = replace(story.copy.vm, spec=replace(vm.spec, power=wanted))
+    seen = story.seen("n1", 1, EndState.HELD, disks=((story.root,),))
+    command = story.settle_command(vm.id, seen)
+
+    story.apply(replace(command, copy=replace(story.copy, vm=newer, as_of=as_of)))
+
+    assert story.vm(vm.id).spec.power is expected
