@@ -30,7 +30,7 @@ class Salvages:
             return StandbyJobState(stage=Stage.WAITING)
         pool, name = order.file.pool, order.file.name
         content = await self._disks.content(pool, (name, *order.tops))
-        own = [each for each in content.sizes_bytes if disk_of_file(each) == disk_of_file(name)]
+        own = [file for file in content.sizes_bytes if disk_of_file(file) == disk_of_file(name)]
         newest = max(own, key=change_of_file, default=name)
         if change_of_file(newest) > change_of_file(name):
             # A restored control plane repeats the order, and a guest has used the volume since.
