@@ -20,7 +20,7 @@ from shared.model import (
     Power,
     Vm,
 )
-from shared.parts.attachments import DiskFiles, Port
+from shared.parts.attachments import DiskFiles, PoolFile, Port
 from shared.parts.disk_moves import DiskMove, DiskPivot
 from shared.records.volumes import Volume
 from tests.worlds.commands.disks import ROOT
@@ -266,3 +266,36 @@ def test_paused_guest_that_was_started_since_resumes_if_its_copy_says_so(
     story.apply(replace(command, copy=replace(story.copy, vm=newer, as_of=as_of)))
 
     assert story.vm(vm.id).spec.power is expected
+
+
+@pytest.mark.parametrize(("as_of", "is_kept"), [((1, 101), True), ((1, 100), False)])
+def test_rollback_at_the_backup_deletes_no_file_of_a_later_copy(
+    as_of: tuple[int, int], is_kept: bool
+) -> None:
+    story = Story()
+    vm, overlay = story.vm(story.vm_id), f"{story.vm_id}-root+1.qcow2"
+    state = replace(vm.disks, discarded=(PoolFile(pool=ROOT.pool, name=overlay),))
+    before = DisksBefore(disks=(ROOT,), state=state, refused=vm.disks)
+    story.put(replace(vm, disks=state, disks_before=before))
+    files = (DiskFiles(disk="root", files=(story.root, overlay)),)
+    newer = replace(story.copy.vm, disks=replace(story.copy.vm.disks, change=3, files=files))
+
+    found = story.settled(replace(story.copy, vm=newer, as_of=as_of))
+
+    assert found.disks.discarded == (() if is_kept else state.discarded)
+
+
+@pytest.mark.parametrize(("rewound", "has_ended"), [(1, True), (3, False)])
+def test_revert_with_a_tpm_ends_only_if_the_copy_shows_that_very_revert(
+    rewound: int, has_ended: bool
+) -> None:
+    story = Story()
+    vm = story.vm(story.vm_id)
+    files = (DiskFiles(disk="root", files=(story.root, f"{vm.id}-root+1.qcow2")),)
+    before = DisksBefore(disks=(ROOT,), state=vm.disks, tpm_replaced=True)
+    story.put(replace(vm, disks=replace(vm.disks, files=files, rewound=1), disks_before=before))
+    disks = replace(story.copy.vm.disks, change=3, files=files, rewound=rewound)
+
+    found = story.settled(replace(story.copy, vm=replace(story.copy.vm, disks=disks)))
+
+    assert (found.disks_before is None) == has_ended
