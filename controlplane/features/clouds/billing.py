@@ -201,14 +201,14 @@ class Billing:
             unpriced=tuple(sorted(unpriced)),
         )
 
-    def check_limit(self, cloud: Cloud, vm: Vm, others: Iterable[Vm], cause: str = "") -> Outlook:
-        """Return the tenant's months with a VM that has no instance yet.
+    def check_limit(self, cloud: Cloud, vm: Vm, others: Iterable[Vm], cause: str = "") -> None:
+        """Raise CloudLimitExceeded unless the limit has room for a VM that has no instance yet.
 
-        Raises CloudLimitExceeded, whose message begins with ``cause``.
+        Its message begins with ``cause``.
         """
         outlook = self.outlook(cloud, vm.tenant, (*others, vm))
         if outlook.limit and outlook.needed <= outlook.limit:
-            return outlook
+            return
         unconfirmed = sum(c.instances for c in cloud.unconfirmed if c.holding.tenant == vm.tenant)
         included = f". This includes {unconfirmed} instances whose creation is unconfirmed"
         raise CloudLimitExceeded(

@@ -27,7 +27,7 @@ from controlplane.commands.operations import (
 from controlplane.commands.transaction import Author, Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
 from controlplane.commands.vm.vms import check_name_free
-from controlplane.features.clouds.billing import Billing, Outlook, instance_of
+from controlplane.features.clouds.billing import Billing, instance_of
 from controlplane.features.clouds.commands.clouds import check_cloud_level, check_writable
 from controlplane.features.clouds.commands.holds import why_instance_held, with_original
 from controlplane.features.clouds.commands.progress import (
@@ -41,7 +41,7 @@ from controlplane.features.clouds.commands.progress import (
 from controlplane.features.clouds.mapping import Mapped, mapped
 from controlplane.features.clouds.tags import adoption_refusal, tag_prefix
 from controlplane.rules.cloud_placement import cloud_refusals
-from shared.derived.problems import named, problem
+from shared.derived.problems import problem
 from shared.derived.states import OperationEvent, VmAction, check_local, vm_phase
 from shared.errors import (
     FieldError,
@@ -102,11 +102,8 @@ def planned_vm(
     return replace(vm, spec=spec, cloud=instance)
 
 
-def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
-    """Return the tenant's months with a new VM, if it may be created.
-
-    Raises StateConflict, ValidationFailed, CloudLimitExceeded.
-    """
+def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> None:
+    """Raise StateConflict, ValidationFailed or CloudLimitExceeded unless a VM may be created."""
     check_writable(cloud)
     if rules := list(transaction.all_of(PlacementRule)):
         seen = Judge(transaction, transaction.now).seen(vm)
@@ -120,13 +117,24 @@ def check_creation(transaction: Transaction, cloud: Cloud, vm: Vm) -> Outlook:
             f"administrator check and clear them (novacron cloud show {cloud.name})"
         )
     billing = Billing(transaction.all_of(PriceList), transaction.now)
-    if unpriced := billing.unpriced(vm):
-        remedy = f"novacron price-list create --cloud {cloud.name}"
-        faults = (
-            FieldError("/cloud", "no_price", f"{name}: no price ({remedy})") for name in unpriced
-        )
-        raise ValidationFailed(tuple(faults))
-    return billing.check_limit(cloud, vm, others)
+    if faults := tuple(_missing_prices(billing, cloud, vm, others)):
+        raise ValidationFailed(faults)
+    billing.check_limit(cloud, vm, others)
+
+
+def _missing_prices(
+    billing: Billing, cloud: Cloud, vm: Vm, others: list[Vm]
+) -> Iterator[FieldError]:
+    """Yield the prices without which the limit cannot be checked: those of all the tenant's VMs."""
+    whose = dict.fromkeys(billing.unpriced(vm), "")
+    unpriced = set(billing.outlook(cloud, vm.tenant, others).unpriced)
+    for other in others:
+        if other.tenant == vm.tenant and other.name in unpriced:
+            why = f", so the limit cannot count VM {other.name}"
+            whose = dict.fromkeys(billing.unpriced(other), why) | whose
+    remedy = f"novacron price-list create --cloud {cloud.name}"
+    for name, why in sorted(whose.items()):
+        yield FieldError("/cloud", "no_price", f"{name}: no price{why} ({remedy})")
 
 
 def _vms_below_limit(transaction: Transaction, cloud: Cloud) -> list[Vm]:
@@ -180,14 +188,13 @@ class CreateCloudVm(Struct, frozen=True, kw_only=True, tag="create_cloud_vm"):
             seed=self.seed.id,
             spec=replace(vm.spec, guest=guest),
         )
-        unpriced = check_creation(transaction, cloud, vm).unpriced
+        check_creation(transaction, cloud, vm)
         if not has_level(transaction, REVIEW_LEVEL):
             launch = replace(there.launch, requested=None)
             vm = replace(vm, cloud=replace(instance_of(vm), launch=launch))
         transaction.put(replace(self.seed, created_at=transaction.now))
         transaction.event("vm.created", vm.id, self.by, tenant=vm.tenant, name=vm.name)
-        note = f"the limit does not fully count {named('VMs', unpriced)}, for lack of prices"
-        return open_request(transaction, CREATE, vm, self.by, *([note] if unpriced else []))
+        return open_request(transaction, CREATE, vm, self.by)
 
     def vm_changes(self, transaction: Transaction, written: list[VmChange]) -> Iterator[VmChange]:
         """Yield the VM with the requested names, which are not stored during an upgrade."""

@@ -357,11 +357,27 @@ async def test_attempts_are_not_recorded_before_the_upgrade_is_finalized(world: 
     assert refused["code"] == "upgrade_unfinished"
 
 
+@pytest.mark.parametrize(
+    ("tenant", "instance_type", "is_refused"),
+    [("default", "t3.medium", True), ("default", "t3.small", False), ("red", "t3.medium", False)],
+)
+async def test_limit_that_cannot_count_a_vm_admits_no_other(
+    world: CloudWorld, tenant: str, instance_type: str, is_refused: bool
+) -> None:
+    await world.call("POST tenants", {"name": "red"})
+    await world.adopt("odd", instance_type, (), tenant=tenant)
+
+    answer = await world.create("web", 422 if is_refused else 202)
+
+    if is_refused:
+        (error,) = answer["errors"]
+        assert "t3.medium at amazon: no price, so the limit cannot count VM odd" in error["message"]
+
+
 async def test_what_has_no_price_is_not_created_and_is_never_free(world: CloudWorld) -> None:
     vm = await world.adopt("odd", "t3.medium", ())
     price = await world.call("GET vms/odd/cloud-price")
     assert (price["running"], price["unpriced"]) == (None, ["instance type t3.medium at amazon"])
-    assert "does not fully count 1 VM (odd)" in (await world.create("web"))["notes"][0]
     later = {"name": "later", "cloud": "amazon", "first_month": "2026-12", "address_month": "1"}
     assert await world.errors(
         "POST price-lists", {**later, "currency": "EUR", "vcpu_hour": "1"}
