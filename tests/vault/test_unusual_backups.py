@@ -155,19 +155,20 @@ class Guest:
             for change in changes:
                 change(Path(f"/proc/{holder.pid}/root{self.root}"))
 
-    def back_up(self) -> Increment:
+    def back_up(self, *, is_full: bool = False) -> Increment:
         mark_changes(self.disk)
         changes = self.disk.with_name("changes.qcow2")
         qemu("qemu-img", "create", "-f", "qcow2", "-b", self.raw, "-F", "raw", changes)
         qemu("qemu-img", "rebase", "-b", self.disk, "-F", "qcow2", changes)
         qemu("qemu-img", "commit", changes)
         self.count += 1
-        made = save(self.vault, order(f"backup-{self.count}", "vda", base=self.base), self.disk)
+        base = "" if is_full else self.base
+        made = save(self.vault, order(f"backup-{self.count}", "vda", base=base), self.disk)
         return Increment(made.read_bytes, made.kept_bytes, DAY_S)
 
-    def verdict(self, name: str) -> Verdict:
-        made = self.back_up()
-        verdict = judge(made, self.history, self.full_bytes).verdict
+    def verdict(self, name: str, *, is_full: bool = False) -> Verdict:
+        made = self.back_up(is_full=is_full)
+        verdict = judge(made, self.history, self.full_bytes, is_full=is_full).verdict
         print(f"\n{name}: {figures(made)}: {verdict}")
         return verdict
 
@@ -212,6 +213,13 @@ NOT_NOTICED: dict[str, Change] = {
 def test_verdict_on_a_change(guest: Guest, name: str) -> None:
     guest.change(ordinary_day, (NOTICED | NOT_NOTICED)[name])
     assert guest.verdict(name) is (Verdict.UNUSUAL if name in NOTICED else Verdict.USUAL)
+
+
+def test_full_backup_is_unusual_only_after_an_encryption(guest: Guest) -> None:
+    guest.change(ordinary_day)
+    assert guest.verdict("full, an ordinary day", is_full=True) is Verdict.USUAL
+    guest.change(partial(encrypt, part=1 / 3))
+    assert guest.verdict("full, a third encrypted", is_full=True) is Verdict.UNUSUAL
 
 
 def test_resize_is_usual(guest: Guest) -> None:

@@ -1,4 +1,4 @@
-"""Compares each incremental backup with the earlier ones of its VM in the same target. Pure.
+"""Compares each backup with the earlier incremental ones of its VM in the same target. Pure.
 
 Encryption rewrites much of a disk with data that neither compresses nor deduplicates. The limits
 are from the experiment in ``tests/vault/test_unusual_backups.py``.
@@ -46,20 +46,31 @@ def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
         earlier = backups[:position]
         gap_s = (backup.at - earlier[-1].at).total_seconds() if earlier else 0
         increment = Increment(backup.read_bytes, backup.kept_bytes, max(0, int(gap_s)))
-        if backup.mode is not BackupMode.INCREMENTAL or backup.why_full:
-            found = _not_judged("a disk was read in full")
-            full_bytes = backup.read_bytes if backup.mode is BackupMode.FULL else full_bytes
-        elif (found := judge(increment, history, full_bytes)).verdict is Verdict.UNUSUAL:
+        if _is_increment(backup):
+            found = judge(increment, history, full_bytes)
+        elif any(set(backup.disks) <= set(other.disks) for other in earlier):
+            found = judge(increment, history, full_bytes, is_full=True)
+        else:
+            found = _not_judged("it is the first backup of a disk")
+        if found.verdict is Verdict.UNUSUAL:
             since = max(backup.at, now) if now and backup.id == series.base else backup.at
             found = replace(found, holds=_to_hold(earlier, backup.at), until=since + HOLD)
-        else:
+        elif _is_increment(backup):
             history = (*history, increment)[-HISTORY_MAX:]
+        if backup.mode is BackupMode.FULL:
+            full_bytes = backup.read_bytes
         backups[position] = replace(backup, judgement=found)
     return replace(series, backups=tuple(backups), history=history, full_bytes=full_bytes)
 
 
-def judge(new: Increment, history: Sequence[Increment], full_bytes: int) -> Judgement:
-    """Return the verdict on an incremental backup, with the medians that it was compared with."""
+def judge(
+    new: Increment, history: Sequence[Increment], full_bytes: int, *, is_full: bool = False
+) -> Judgement:
+    """Return the verdict on a backup, with the medians that it was compared with.
+
+    If it has read a disk in full, nobody knows how much had changed, and so how well that
+    compresses. What it has added then decides alone.
+    """
     if len(history) < HISTORY_MIN:
         return _not_judged(f"fewer than {HISTORY_MIN} earlier incremental backups")
     density = median(
@@ -72,17 +83,17 @@ def judge(new: Increment, history: Sequence[Increment], full_bytes: int) -> Judg
     read = int(scale * median(past.read_bytes for past in history))
     kept = int(scale * median(past.kept_bytes for past in history))
     least = SPREAD_DENSITY_MIN if 2 * new.read_bytes > full_bytes else DENSITY_MIN
-    is_unusual = (
+    is_large = new.kept_bytes >= max(ADDED_FACTOR * kept, ADDED_MIN_BYTES)
+    may_be_encrypted = is_full or (
         new.read_bytes >= READ_FACTOR * read
-        and new.kept_bytes >= max(ADDED_FACTOR * kept, ADDED_MIN_BYTES)
         and new.kept_bytes >= max(least, density + DENSITY_RISE) * new.read_bytes
     )
-    verdict = Verdict.UNUSUAL if is_unusual else Verdict.USUAL
+    verdict = Verdict.UNUSUAL if is_large and may_be_encrypted else Verdict.USUAL
     return Judgement(verdict=verdict, usual_read_bytes=read, usual_kept_bytes=kept)
 
 
 def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
-    """Return a series in which an outlier holds nothing, and is part of the history."""
+    """Return a series in which an outlier holds nothing; an incremental one joins the history."""
     assert outlier.judgement is not None, "an outlier has a verdict"
     after = replace(outlier, judgement=replace(outlier.judgement, accepted=True))
     gap_s = int(median([past.gap_s for past in series.history] or [0]))
@@ -90,7 +101,7 @@ def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
     return replace(
         series,
         backups=tuple(after if backup.id == outlier.id else backup for backup in series.backups),
-        history=history[-HISTORY_MAX:],
+        history=history[-HISTORY_MAX:] if _is_increment(outlier) else series.history,
     )
 
 
@@ -122,6 +133,10 @@ def _to_hold(earlier: Sequence[Backup], at: datetime) -> tuple[str, ...]:
     if len(set(last).union(*holds)) > HOLDS_MAX:
         return holds[-1]
     return tuple(dict.fromkeys((*holds[-1][:1], *last)))
+
+
+def _is_increment(backup: Backup) -> bool:
+    return backup.mode is BackupMode.INCREMENTAL and not backup.why_full
 
 
 def _holds(outlier: Backup) -> tuple[str, ...]:

@@ -39,7 +39,9 @@ KINDS: dict[str, dict[str, Any]] = {
     ".": {},
     "X": {"read_bytes": 3000 * MIB, "kept_bytes": 2400 * MIB},
     "F": {"read_bytes": 3000 * MIB, "kept_bytes": 2400 * MIB, "mode": BackupMode.FULL},
-    "N": {"read_bytes": 3000 * MIB, "kept_bytes": 2400 * MIB, "why_full": "data: it is new"},
+    "f": {"read_bytes": 3000 * MIB, "mode": BackupMode.FULL},
+    "P": {"read_bytes": 3000 * MIB, "kept_bytes": 200 * MIB, "why_full": "data: it has no bitmap"},
+    "N": {"kept_bytes": 2400 * MIB, "why_full": "data: it is new", "disks": ("data",)},
     "b": {"verification": Verification(at=BORN, problem="damaged")},
     "m": {"missing_disks": ("vdx",)},
 }
@@ -117,11 +119,14 @@ def test_verdict(history: list[Increment], new: Increment, verdict: Verdict) -> 
     [
         ("F.....X", [5, 6]),
         ("F....X", [5]),  # little history
-        ("F.....F", [6]),
+        ("F.....f", [6]),
+        ("F.....F.", [5, 6, 7]),  # encrypted just before a full backup
+        ("F.....P", [5, 6]),
+        ("F....F", [5]),
         ("F.....N", [6]),
         ("F....." + "X" * 3 + ".", [5, 6, 8, 9]),
         ("F.....X..X.", [5, 6, 8, 9, 10]),
-        ("F.....XF..", [5, 6, 9]),  # after a restore over the VM
+        ("F.....Xf..", [5, 6, 9]),  # after a restore over the VM
         ("F.....bmX", [5, 8]),
         ("F.....X" + "." * 29, [5, 6, 35]),
         ("F.....X" + "." * 30, [36]),
@@ -130,6 +135,11 @@ def test_verdict(history: list[Increment], new: Increment, verdict: Verdict) -> 
 )
 def test_what_a_plan_that_keeps_one_backup_leaves(days: str, left: list[int]) -> None:
     assert numbers(after(days)) == left
+
+
+def test_full_backups_stay_out_of_the_history() -> None:
+    series = after("F.....fP")
+    assert accepted(series, series.backups[-1]).history == after("F.....").history
 
 
 def test_endless_outliers_hold_the_first_good_backup_and_few_others() -> None:

@@ -38,8 +38,9 @@ def backup(number: int, **changes: Any) -> Backup:
 
 
 def judged(*backups: Backup) -> tuple[Backup, ...]:
-    full = Judgement(verdict=Verdict.NOT_JUDGED, reason="a disk was read in full")
-    return tuple(replace(backup, judgement=full) for backup in backups)
+    first = Judgement(verdict=Verdict.NOT_JUDGED, reason="it is the first backup of a disk")
+    later = replace(first, reason="fewer than 5 earlier incremental backups")
+    return tuple(replace(b, judgement=later if n else first) for n, b in enumerate(backups))
 
 
 def series_of(number: int, *backups: Backup) -> FoundSeries:
