@@ -79,3 +79,6 @@ EXEMPTIONS: dict[str, tuple[str, ...]] = {
     ),
 }
 EXEMPT = frozenset(tag for tags in EXEMPTIONS.values() for tag in tags)
+# These cancel the expiry of an expired VM, and are tested for that alone. A refusal is no outage:
+# the VM is stopped, and the same request succeeds once it has a new date.
+CANCEL_EXPIRY = frozenset({"act_on_vm", "revert_and_restart", "restore_over"})

@@ -12,7 +12,7 @@ from typing import Protocol, runtime_checkable
 
 from msgspec.structs import replace
 
-from controlplane.commands.admission_exemptions import EXEMPT
+from controlplane.commands.admission_exemptions import CANCEL_EXPIRY, EXEMPT
 from controlplane.commands.record_view import RecordView
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.transaction import Author, Savepoint, Transaction
@@ -34,6 +34,7 @@ from shared.records.networks import Network
 from shared.records.policies import AdmissionRule, Mode
 
 _BY = Author("admission rules")
+_NEEDS_DATE = " (this cancels the VM's expiry: first set a new date with novacron vm set --for)"
 # A VM before and after a request; a new one has no ``before``.
 VmChange = tuple[Vm | None, Vm]
 
@@ -132,16 +133,20 @@ def enforced(rules: Iterable[AdmissionRule]) -> list[AdmissionRule]:
 def check_admission(transaction: Transaction, command: object, since: Savepoint) -> None:
     """Raise RuleViolated, or add warnings to the operations that began after ``since``."""
     config = getattr(command, "__struct_config__", None)
-    if config is None or config.tag is None or config.tag in EXEMPT:
+    tag = None if config is None else config.tag
+    if tag is None or (tag in EXEMPT and tag not in CANCEL_EXPIRY):
         return
     if rules := enforced(transaction.all_of(AdmissionRule)):
-        changes = list(_vm_changes(transaction.changes_since(since)))
-        if isinstance(command, StatesVmChanges):
+        changes, remedy = list(_vm_changes(transaction.changes_since(since))), ""
+        if tag in CANCEL_EXPIRY:
+            changes, remedy = list(_cancelled_expiries(changes)), _NEEDS_DATE
+        elif isinstance(command, StatesVmChanges):
             changes = list(command.vm_changes(transaction, changes))
         warned: dict[str, Vm] = {}
         for before, after in changes:
+            found = _admit(transaction, rules, before, after, remedy)
             # Each warning once: an event for each of many VMs would not fit in a transaction.
-            warned = dict.fromkeys(_admit(transaction, rules, before, after), after) | warned
+            warned = dict.fromkeys(found, after) | warned
         if warned:
             transaction.add_notes(since, tuple(warned))
         for warning, vm in warned.items():
@@ -152,6 +157,18 @@ def admit(transaction: Transaction, vm: Vm, before: Vm | None = None) -> tuple[s
     """Return the warnings for a VM that is to be created later. Raises RuleViolated."""
     rules = enforced(transaction.all_of(AdmissionRule))
     return _admit(transaction, rules, before, vm) if rules else ()
+
+
+def needs_expiry(transaction: Transaction, vm: Vm) -> bool:
+    """Return whether a rule denies that a VM loses its expiry."""
+    rules = [rule for rule in transaction.all_of(AdmissionRule) if rule.mode is Mode.DENY]
+    return bool(rules) and any(_violated(transaction, rules, vm, replace(vm, expiry=None)))
+
+
+def _cancelled_expiries(changes: Iterable[VmChange]) -> Iterator[VmChange]:
+    for before, after in changes:
+        if before is not None and before.expiry is not None and after.expiry is None:
+            yield replace(after, expiry=before.expiry), after
 
 
 def _vm_changes(
@@ -187,24 +204,33 @@ def _new_failures(
     return {text: why for text, why in failures.items() if text not in earlier}
 
 
-def _admit(
+def _violated(
     transaction: Transaction, rules: list[AdmissionRule], before: Vm | None, after: Vm
-) -> tuple[str, ...]:
+) -> Iterator[tuple[AdmissionRule, str]]:
+    """Yield the rules that a change newly violates, each with the error of its evaluation."""
     judge, now = Judge(transaction, transaction.now), transaction.now
     failures = _new_failures(judge, frozenset(rule.expression for rule in rules), before, after)
-    if not failures:
-        return ()
-    refusals, warnings = [], []
-    for rule in sorted(rules, key=lambda rule: rule.name):
+    for rule in sorted(rules, key=lambda rule: rule.name) if failures else ():
         error = failures.get(rule.expression)
         if error is None or not rule.applies_to(after.tenant):
             continue
-        if rule.exemption_of(after.id, now) is not None:
-            continue
+        if rule.exemption_of(after.id, now) is None:
+            yield rule, error
+
+
+def _admit(
+    transaction: Transaction,
+    rules: list[AdmissionRule],
+    before: Vm | None,
+    after: Vm,
+    remedy: str = "",
+) -> tuple[str, ...]:
+    refusals, warnings = [], []
+    for rule, error in _violated(transaction, rules, before, after):
         why = f"{rule.message} (the rule cannot be evaluated: {error})" if error else rule.message
         if rule.mode is Mode.DENY:
             code = "rule_error" if error else "rule_violated"
-            refusals.append(FieldError("", code, f"admission rule {rule.name}: {why}"))
+            refusals.append(FieldError("", code, f"admission rule {rule.name}: {why}{remedy}"))
         else:
             warnings.append(f"warning from admission rule {rule.name}: {why}")
     if refusals:

@@ -11,6 +11,7 @@ from collections.abc import Callable, Collection, Mapping
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.admission_rules import needs_expiry
 from controlplane.commands.expiry import without_expiry
 from controlplane.commands.generation_ids import with_new_generation_id
 from controlplane.commands.member_health import check_grace_available
@@ -45,6 +46,7 @@ from shared.parts.tpm import EncryptedFirmware, EncryptedTpm
 from shared.records.volumes import Volume
 
 FindVolume = Callable[[str], Volume | None]
+_KEEPS_EXPIRY = "the VM keeps its expiry, which an admission rule requires: check its date"
 
 
 class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
@@ -92,6 +94,7 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
         journal = new_journal(
             series, backup, disks, self.course, change=change, node=vm.status.node
         )
+        since = transaction.savepoint()
         operation = open_restore(transaction, vm.id, vm.tenant, journal, self.course, self.by)
         boots = vm.spec.disks[0].name in self.sizes_gib
         claim = BackupClaim(
@@ -108,7 +111,10 @@ class RestoreOver(Struct, frozen=True, kw_only=True, tag="restore_over"):
             nics = tuple(replace(nic, link="down") for nic in vm.spec.nics)
             vm = replace(vm, spec=replace(vm.spec, nics=nics))
             check_spec(transaction, vm.spec)
-        vm = without_expiry(transaction, vm, "it is being restored from a backup")
+        if vm.expiry and vm.expiry.expired_at is None and needs_expiry(transaction, vm):
+            transaction.add_notes(since, (_KEEPS_EXPIRY,))
+        else:
+            vm = without_expiry(transaction, vm, "it is being restored from a backup")
         put_vm(transaction, replace(vm, status=replace(vm.status, backup=claim)))
         return operation.id
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from datetime import timedelta
+
 import pytest
 from msgspec import Struct
 from msgspec.structs import replace
@@ -455,3 +457,48 @@ async def test_restore_keeps_a_shared_cd_that_has_got_a_namesake(backed_up):
     await backed_up.call(request, {}, **RED)
 
     assert await states(backed_up, **RED) == []
+
+
+# Expiries.
+
+START, OVER = "POST vms/web-1/actions/start", {"into": "same-vm"}
+
+
+def with_expiry(world, *, is_expired):
+    world.stop()
+    now = world.clock.now()
+    expiry = Expiry(until=now + timedelta(days=1), expired_at=now if is_expired else None)
+    store(world, replace(only_vm(world), expiry=expiry))
+
+
+@pytest.mark.parametrize("is_restore", [False, True])
+async def test_expired_vm_needs_a_new_date_if_a_rule_requires_an_expiry(backed_up, is_restore):
+    with_expiry(backed_up, is_expired=True)
+    await rule(backed_up, "vm.expires")
+    request, order = (backed_up.request, OVER) if is_restore else (START, {})
+
+    for query in ("", "?dry_run=true"):
+        answer = await backed_up.call(request + query, order, 422)
+        assert "first set a new date" in answer["errors"][0]["message"]
+    await backed_up.call("PATCH vms/web-1", {"expiry": {"for_s": 3600}})
+    operation = await backed_up.call(request, order)
+
+    assert await states(backed_up) == []
+    assert any("keeps its expiry" in note for note in operation["notes"]) is is_restore
+
+
+@pytest.mark.parametrize(("is_restore", "is_expired"), [(False, True), (True, True), (True, False)])
+@pytest.mark.parametrize(
+    ("expression", "mode"),
+    [("vm.expires", "warn"), ("vm.expires && false", "deny"), ("vm.expires || true", "deny")],
+)
+async def test_other_rules_let_an_expiry_be_cancelled(
+    backed_up, expression, mode, is_restore, is_expired
+):
+    with_expiry(backed_up, is_expired=is_expired)
+    await rule(backed_up, expression, mode)
+
+    operation = await backed_up.call(*((backed_up.request, OVER) if is_restore else (START, {})))
+
+    assert only_vm(backed_up).expiry is None
+    assert any("admission rule" in note for note in operation["notes"]) is (mode == "warn")
