@@ -1,6 +1,7 @@
 """Repeats in a backup's records the revocations that a replica has audited since. Pure.
 
-Access is only ever reduced: a right that was granted since the backup does not come back.
+Access is only ever reduced: a right that was granted since the backup does not come back. Only a
+security group can get newer rules, where no rules express what it allowed both then and last.
 """
 
 from __future__ import annotations
@@ -60,7 +61,7 @@ _STILL_REVOKED = "it has joined again, but is revoked in the backup: enrol it ag
 _NODE_REMOVED = "it was removed: if it is listed, confirm it off and remove it again"
 _REMOVE_AGAIN = "it was removed: remove it again"
 _RULES_LOST = "it lacks newer rules: add them again"
-_RULES_WIDER = "it has the backup's rules in place of narrower ones: narrow them again"
+_RULES_NEWER = "it has newer rules that may allow more than the backup's: check them"
 _PEER_RENEWED = "its credential was replaced: link it with a new token"
 _NO_PASSWORD = "the old password is deleted: set a new one if it is needed"
 _FACTOR_LOST = "the second factor has changed and is deleted: set it up again"
@@ -190,9 +191,10 @@ def repeat_revocations(items: Items, later: LaterChanges) -> Revocations:
             revoked.append(f"{'' if admission.revoked_at else 'old certificates of '}node {node}")
         if doubt:
             unclear.append(f"node {node} ({doubt})")
-    for withdrawal in withdrawals.since_backup(items, by_id):
-        if withdrawal.record is not None:
-            result[keys.record_key(withdrawal.record)] = pack(withdrawal.record)
+    removed = {it.object for entries in nodes.values() for it in entries if it.action in _REMOVED}
+    for withdrawal in withdrawals.since_backup(items, by_id, removed):
+        for written in filter(None, (withdrawal.record, withdrawal.newer_node)):
+            result[keys.record_key(written)] = pack(written)
         if withdrawal.deleted_key:
             del result[withdrawal.deleted_key]
         if withdrawal.record is not None or withdrawal.deleted_key:
@@ -300,6 +302,10 @@ def _reduced_group(
         group.inbound, "inbound", RULES_MAX - len(group.outbound), audited, doubts
     )
     outbound = _reduced_rules(group.outbound, "outbound", RULES_MAX - len(inbound), audited, doubts)
+    if len(inbound) + len(outbound) > RULES_MAX:
+        inbound = _reduced_rules(
+            group.inbound, "inbound", RULES_MAX - len(outbound), audited, doubts
+        )
     return replace(group, inbound=inbound, outbound=outbound)
 
 
@@ -310,7 +316,7 @@ def _reduced_rules(
     audited: Sequence[AuditRecord],
     doubts: set[str],
 ) -> tuple[FirewallRule, ...]:
-    """Return what both a backup's rules and the last audited ones allow; more only with a doubt."""
+    """Return what both a backup's rules and the last audited ones allow, at most the latter."""
     later, changes = list(old), changes_of(audited, direction + CHANGED_RULES)
     if len(changes) != len(changes_of(audited, direction)):
         doubts.add(ABRIDGED)  # Release 0.7 has made a change.
@@ -322,8 +328,8 @@ def _reduced_rules(
         later = [rule for rule in later if str(rule) not in removed]
         later += map(parse_rule, added)
     kept = _common(old, later, limit)
-    if not all(_allow(later, rule) for rule in kept):
-        doubts.add(_RULES_WIDER)
+    if not all(_allow(old, rule) for rule in kept):
+        doubts.add(_RULES_NEWER)
     if not all(_allow(kept, rule) for rule in later):
         doubts.add(_RULES_LOST)
     return tuple(kept)
@@ -332,27 +338,26 @@ def _reduced_rules(
 def _common(
     old: Sequence[FirewallRule], later: Sequence[FirewallRule], limit: int
 ) -> list[FirewallRule]:
-    """Return rules for all that both lists allow; ``old`` if that takes more than ``limit``."""
+    """Return rules for all that both lists allow; ``later`` if that takes more than ``limit``."""
     unchanged = [rule for rule in old if _allow(later, rule)]
     parts: list[FirewallRule] = []
     for rule in old:
         for other in () if rule in unchanged else later:
-            part = _intersection(rule, other, old)
+            part = _intersection(rule, other)
             if part is not None and not _allow((*unchanged, *parts), part):
                 parts = [*(earlier for earlier in parts if not part.covers(earlier)), part]
-            if len(unchanged) + len(parts) > limit:
-                return list(old)
+        if len(unchanged) + len(parts) > limit:
+            return list(later)
     kept = [*unchanged, *parts]
     return [rule for rule in old if rule in kept] + [rule for rule in kept if rule not in old]
 
 
-def _intersection(
-    rule: FirewallRule, later: FirewallRule, old: Sequence[FirewallRule]
-) -> FirewallRule | None:
-    """Return a rule for what one of the ``old`` rules and a later one both allow; None if nothing.
+def _intersection(rule: FirewallRule, later: FirewallRule) -> FirewallRule | None:
+    """Return a rule for what an old rule and a later one both allow; None if nothing.
 
-    A group's addresses are unknown here, and the backup may lack the group or its members. So the
-    old peer stays if either names another group, unless an old rule has the later peer already.
+    A group's addresses are unknown here, so the later peer applies if either names another group.
+    That cuts no guest off, even if the backup lacks the group: NICs are its members by its name,
+    also those of newer VMs (``features/ovn/unrecorded_nics.py``).
     """
     ranges = [ports for ports in (rule.ports, later.ports) if ports]
     ports = (max(low for low, _ in ranges), min(high for _, high in ranges)) if ranges else None
@@ -363,7 +368,7 @@ def _intersection(
     theirs = replace(later, protocol=service.protocol, ports=ports)
     if theirs.covers(ours) or not (ours.group or theirs.group):
         return _narrower(ours, theirs)
-    return theirs if _allow((it for it in old if it.group == theirs.group), theirs) else ours
+    return theirs
 
 
 def _narrower(one: FirewallRule, other: FirewallRule) -> FirewallRule | None:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import partial
 
 from msgspec import Struct
@@ -37,22 +37,28 @@ ACTIONS = (*_SHARES, "cluster.set_cap", "cluster.leave_hub", "cell.change", "cel
 # Stands for the tenants that are created later, to which an object without a share may be open.
 _ANY_TENANT = "*"
 _WIDENED = "it lacks newer tenants, whose VMs may find no place to restart: share it again"
-_NEWER_NODE = "the backup lacks this node, which is open to all tenants: reserve it again"
 _CELL_REMOVED = "it was removed: run novacron cell leave there if it is still a member"
 
 
 class Withdrawal(Struct, frozen=True):
-    """A record to write or a key to delete, and in ``doubt`` what is left to a person."""
+    """A record to write or a key to delete, and in ``doubt`` what is left to a person.
+
+    ``newer_node`` is written too: without a record, it would join with a new id and no share.
+    """
 
     name: str
     record: Record | None = None
     deleted_key: str = ""
     doubt: str = ""
+    newer_node: Node | None = None
 
 
-def since_backup(items: Items, by_id: _Audited) -> Iterator[Withdrawal]:
-    """Yield the withdrawals in later audit records, which are listed by their objects."""
-    yield from _of_shares(items, by_id)
+def since_backup(items: Items, by_id: _Audited, removed: Container[str]) -> Iterator[Withdrawal]:
+    """Yield the withdrawals in later audit records, which are listed by their objects.
+
+    ``removed`` are the ids of the nodes that were removed since.
+    """
+    yield from _of_shares(items, by_id, removed)
     of_cluster = [
         entry for _, cluster in records_in(items, Cluster) for entry in by_id.get(cluster.id, ())
     ]
@@ -64,35 +70,54 @@ def since_backup(items: Items, by_id: _Audited) -> Iterator[Withdrawal]:
             yield Withdrawal(f"cell {record.name}", deleted_key=key, doubt=_CELL_REMOVED)
 
 
-def _of_shares(items: Items, by_id: _Audited) -> Iterator[Withdrawal]:
+def _of_shares(items: Items, by_id: _Audited, removed: Container[str]) -> Iterator[Withdrawal]:
     shares = {it.id: it for _, it in records_in(items, Share) if isinstance(it, Share)}
     objects = {it.id: it for _, it in records_in(items, Flavor, Image, Network, Node, Template)}
+    nodes = {it.name: it for it in objects.values() if isinstance(it, Node)}
     tenants = sorted({DEFAULT_TENANT, *(it.id for _, it in records_in(items, Tenant))})
     for object_id, audited in by_id.items():
-        last, record = audited[-1], objects.get(object_id)
-        if last.action not in _SHARES:
+        last, record, newer = audited[-1], objects.get(object_id), None
+        if last.action not in _SHARES or (record is None and object_id in removed):
             continue
-        name = getattr(record, "name", pool_of(object_id))
-        name = f"share of {last.action.partition('.')[0]} {name}"
-        changes = changes_of(audited, "tenants")
-        if record is None and not is_pool(object_id):
-            if last.action == "node.share" and any(after is not None for _, after in changes[-1:]):
-                yield Withdrawal(name, doubt=_NEWER_NODE)
-            continue
-        # A template's audit record has no changes if its private images were shared with it.
-        is_undescribed = isinstance(record, Template) and not last.changes
-        if is_undescribed or any(isinstance(after, str) for _, after in changes[-1:]):
-            yield Withdrawal(name, doubt=ABRIDGED)
-        elif changes:
-            after = changes[-1][1]
-            later = Share(id=object_id, tenants=tuple(after)) if isinstance(after, list) else None
-            old = shares.get(object_id)
-            everyone = {*tenants, *(later.tenants if later else ())}
-            is_wider = last.action in _OF_PLACEMENT and any(
-                _may_use(record, it, later) and not _may_use(record, it, old) for it in everyone
-            )
-            common = _common_share(record, old, later, tenants)
-            yield Withdrawal(name, common, doubt=_WIDENED if is_wider else "")
+        if record is None and last.action == "node.share" and last.name:
+            # A node that has joined again, with a new id, continues the record with its name.
+            record = node = nodes.setdefault(last.name, _newer_node(last))
+            newer = None if node.id in objects else node
+        if record is not None or is_pool(object_id):
+            share_id = object_id if record is None else record.id
+            found = _of_share(record, share_id, shares.get(share_id), audited, tenants)
+            yield found if found.record is None else replace(found, newer_node=newer)
+
+
+def _newer_node(entry: AuditRecord) -> Node:
+    """Return a node of which only the name is known. The restore waits for it too."""
+    at = entry.at
+    return Node(id=entry.object, name=entry.name, created_at=at, updated_at=at, state_since=at)
+
+
+def _of_share(
+    record: Record | None,
+    share_id: str,
+    old: Share | None,
+    audited: Sequence[AuditRecord],
+    tenants: Sequence[str],
+) -> Withdrawal:
+    last, changes = audited[-1], changes_of(audited, "tenants")
+    name = f"share of {last.action.partition('.')[0]} {getattr(record, 'name', pool_of(share_id))}"
+    # A template's audit record has no changes if its private images were shared with it.
+    is_undescribed = isinstance(record, Template) and not last.changes
+    if is_undescribed or any(isinstance(after, str) for _, after in changes[-1:]):
+        return Withdrawal(name, doubt=ABRIDGED)
+    if not changes:
+        return Withdrawal(name)
+    after = changes[-1][1]
+    later = Share(id=share_id, tenants=tuple(after)) if isinstance(after, list) else None
+    everyone = {*tenants, *(later.tenants if later else ())}
+    is_wider = last.action in _OF_PLACEMENT and any(
+        _may_use(record, it, later) and not _may_use(record, it, old) for it in everyone
+    )
+    common = _common_share(record, old, later, tenants)
+    return Withdrawal(name, common, doubt=_WIDENED if is_wider else "")
 
 
 def _common_share(

@@ -8,7 +8,8 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from controlplane.cluster_backup.revocations import LaterChanges, Revocations, repeat_revocations
+from controlplane.cluster_backup.lookups import records_in
+from controlplane.cluster_backup.revocations import LaterChanges, repeat_revocations
 from controlplane.commands.audit_changes import ACCESS_CHARS_MAX
 from controlplane.commands.identity.accounts import ChangeAccount, DeleteAccount, SetRole
 from controlplane.commands.identity.api_keys import DeleteApiKey
@@ -22,7 +23,6 @@ from controlplane.commands.node.admission import Enrol, MakeJoinToken, RevokeNod
 from controlplane.commands.node.lost_nodes import RemoveLostNode
 from controlplane.commands.node.nodes import RemoveNode
 from controlplane.commands.resources.shares import SetShare
-from controlplane.commands.transaction import Transaction
 from controlplane.commands.upgrade import REVIEW_LEVEL
 from controlplane.features.federation.commands.cells import ChangeCell, RemoveCell
 from controlplane.features.federation.commands.membership import LeaveHub, SetCap
@@ -32,17 +32,11 @@ from controlplane.features.peers.commands.links import (
     RemovePeer,
     UsePeerToken,
 )
-from controlplane.features.security_groups.commands import (
-    ChangeSecurityGroup,
-    DeleteSecurityGroup,
-    RuleChange,
-)
 from controlplane.features.sign_on.commands.programs import EndTrusts
 from controlplane.features.sign_on.commands.providers import DeleteProvider, SetGroupRole
 from controlplane.store import keys
-from shared.model import NodeState, Record
+from shared.model import Node, NodeState, Record
 from shared.parts.audit import ChainEnd
-from shared.parts.firewall import RULES_MAX, FirewallRule, parse_rule
 from shared.parts.node_power import as_off
 from shared.records.admission import Admission
 from shared.records.coordination import Applied
@@ -59,17 +53,16 @@ from shared.records.identity import (
     Trust,
     User,
 )
-from shared.records.network.security_groups import CHANGED_RULES, SecurityGroup
 from shared.records.networks import Network
 from shared.records.peering.peers import Peer, PeerGrant, PeerToken
 from shared.records.sign_on import Directory, GroupRole, IdentityProvider
 from shared.records.templates import Template
 from shared.runtime.codec import pack, unpack
 from tests.worlds.core.restoration import EPOCH, history_of, made
+from tests.worlds.core.revocations import SHOP, TIMES, audited, records_of, restored
 from tests.worlds.core.tables import NOW, a_cluster, a_node, world_of
-from tests.worlds.core.world import CELL, USER
+from tests.worlds.core.world import USER
 
-TIMES: dict[str, Any] = {"created_at": NOW, "updated_at": NOW}
 ADA = User(id="ada", name="ada", roles={"": Role.OPERATOR}, **TIMES)
 KEY = ApiKey(id="key", sha256="", principal="ada", role="", owner=ADA.id, created_at=NOW)
 RULE = GroupRole(group="ops", tenant="", role=Role.OPERATOR)
@@ -89,31 +82,6 @@ def rule(value: Role | None) -> SetGroupRole:
 
 def disabled(value: bool) -> ChangeAccount:
     return ChangeAccount(account_id=ADA.id, disabled=value, by=USER)
-
-
-def audited(backup: tuple[Record, ...], *commands: Any) -> list[AuditRecord]:
-    class Described:
-        def decide(self, transaction: Transaction) -> None:
-            since = transaction.savepoint()
-            command.decide(transaction)
-            transaction.describe_changes(since)
-
-    world = world_of(a_cluster(), a_node("n1"), *backup)
-    for command in commands:  # noqa: B007
-        world.apply(Described())
-    entries = (unpack(pack(entry), type(entry)) for entry in world.state.history.values())
-    return [entry for entry in entries if isinstance(entry, AuditRecord)]
-
-
-def restored(backup: tuple[Record, ...], log: list[AuditRecord]) -> Revocations:
-    later = LaterChanges(CELL)
-    later.add(log)
-    return repeat_revocations([(keys.record_key(it), pack(it)) for it in backup], later)
-
-
-def records_of(result: Revocations) -> dict[str, Any]:
-    records = (unpack(value, keys.record_kind(key)) for key, value in result.items)
-    return {record.id: record for record in records}
 
 
 @pytest.mark.parametrize(
@@ -237,113 +205,6 @@ def test_a_removed_node_stays_revoked_unless_it_has_joined_again(removal: Any) -
     assert "has joined again" in again.unclear[0]
 
 
-def rules(text: str) -> tuple[FirewallRule, ...]:
-    return tuple(map(parse_rule, text.split()))
-
-
-SHOP = Tenant(id="tenant-1", name="shop", **TIMES)
-WEB = SecurityGroup(id="group-1", name="web", tenant=SHOP.id, **TIMES)
-MANY = " ".join(f"tcp:{port}@10.0.0.0/8" for port in range(1, 50))
-
-
-def set_rules(direction: str, text: str) -> ChangeSecurityGroup:
-    change: dict[str, Any] = {direction: RuleChange(replaced=rules(text))}
-    return ChangeSecurityGroup(tenant=WEB.tenant, name=WEB.name, by=USER, **change)
-
-
-@pytest.mark.parametrize("direction", ["inbound", "outbound"])
-@pytest.mark.parametrize(
-    ("old", "later", "expected", "lacks_rules"),
-    [
-        ("tcp:22 tcp:80", ["tcp:80"], "tcp:80", False),
-        ("tcp:22 tcp:80", ["tcp:80", "tcp:80 tcp:22"], "tcp:22 tcp:80", False),
-        ("tcp:22", ["tcp:22 tcp:80", "tcp:22"], "tcp:22", False),
-        ("tcp:22", ["tcp:22 tcp:80"], "tcp:22", True),
-        ("tcp:22", ["tcp:22@10.0.0.0/8 tcp:22@::/0"], "tcp:22@10.0.0.0/8 tcp:22@::/0", False),
-        ("tcp:22 tcp:443", ["any@10.0.0.0/8"], "tcp:22@10.0.0.0/8 tcp:443@10.0.0.0/8", True),
-        ("tcp:8000-8080", ["tcp:8010-8090"], "tcp:8010-8080", True),
-        ("tcp:8000-8080", ["tcp:8081-8090 udp:8000"], "", True),
-        ("ping@10.0.0.0/8", ["icmp@10.1.0.0/16"], "ping@10.1.0.0/16", True),
-        ("any@web", ["tcp:22"], "tcp:22@web", True),
-        ("any", ["tcp:22 tcp udp:53"], "tcp udp:53", False),
-        ("any@web tcp:22", ["any@web"], "any@web", False),
-        ("any@web tcp:22@10.0.0.0/8", ["tcp:22@10.0.0.0/8"], "tcp:22@10.0.0.0/8", False),
-        ("tcp:22@10.0.0.0/8", ["tcp:22"], "tcp:22@10.0.0.0/8", True),
-        ("tcp:22@10.0.0.0/8", ["tcp:22@fd00::/8"], "", True),
-        ("any", ["udp:53 ping"], "udp:53 ping", False),
-        pytest.param(f"{MANY} udp:53", ["udp:53"], "udp:53", False, id="many"),
-    ],
-)
-def test_a_security_group_allows_only_what_it_did_both_in_the_backup_and_last(
-    direction: str, old: str, later: list[str], expected: str, lacks_rules: bool
-) -> None:
-    backup = (SHOP, replace(WEB, **{direction: rules(old)}))
-    result = restored(backup, audited(backup, *(set_rules(direction, text) for text in later)))
-
-    assert records_of(result)[WEB.id] == replace(WEB, **{direction: rules(expected)})
-    assert result.revoked == ("rules of security group web of tenant shop",) * (old != expected)
-    assert ["lacks newer rules" in doubt for doubt in result.unclear] == [True] * lacks_rules
-
-
-@pytest.mark.parametrize(
-    ("old", "later", "expected"),
-    [
-        ("tcp:5432 tcp:80", "tcp:5432@app tcp:80", "tcp:5432 tcp:80"),
-        ("any", "tcp:5432@app", "tcp:5432"),
-        ("tcp:5432@10.0.0.0/8 tcp:22", "tcp:5432@app", "tcp:5432@10.0.0.0/8"),
-        ("tcp:5432@web", "tcp:5432@app", "tcp:5432@web"),
-        ("tcp:5432@app", "tcp:5432@10.0.0.0/8", "tcp:5432@app"),
-    ],
-)
-@pytest.mark.parametrize("has_app", [False, True])
-def test_a_rule_keeps_its_old_peer_and_is_named_if_that_depends_on_a_groups_members(
-    old: str, later: str, expected: str, has_app: bool
-) -> None:
-    app, backup = replace(WEB, id="group-2", name="app"), (SHOP, replace(WEB, inbound=rules(old)))
-    log = audited((*backup, app), set_rules("inbound", later))
-    result = restored((*backup, app) if has_app else backup, log)
-
-    assert records_of(result)[WEB.id].inbound == rules(expected)
-    (doubt,) = result.unclear
-    assert doubt.startswith("security group web of tenant shop")
-    assert "narrow them again" in doubt
-
-
-@pytest.mark.parametrize(("outbound", "count"), [("", RULES_MAX), ("any", 10)])
-def test_a_group_keeps_the_backups_rules_if_the_common_ones_are_too_many(
-    outbound: str, count: int
-) -> None:
-    ports = rules(" ".join(f"tcp:{port}" for port in range(1, 11)))
-    subnets = " ".join(f"any@10.{number}.0.0/16" for number in range(RULES_MAX // 10))
-    backup = (SHOP, replace(WEB, inbound=ports, outbound=rules(outbound)))
-    result = restored(backup, audited(backup, set_rules("inbound", subnets)))
-
-    inbound = records_of(result)[WEB.id].inbound
-    assert (len(inbound), inbound == ports) == (count, bool(outbound))
-    assert ("narrow them again" in result.unclear[0]) == bool(outbound)
-
-
-def test_a_port_that_was_closed_after_a_restore_stays_closed_in_the_next() -> None:
-    backup = (SHOP, replace(WEB, inbound=rules("tcp:22@10.0.0.0/8 tcp:22@web")))
-    log = audited(backup, set_rules("inbound", "tcp:22"))
-    first = tuple(records_of(restored(backup, log)).values())
-    log += audited(first, set_rules("inbound", "tcp:22@web"))
-
-    assert records_of(restored(backup, log))[WEB.id].inbound == rules("tcp:22@web")
-
-
-def test_a_security_group_that_was_deleted_or_changed_by_release_0_7_stays_and_is_named() -> None:
-    backup = (SHOP, replace(WEB, inbound=rules("tcp:22")))
-    deletion = DeleteSecurityGroup(group_id=WEB.id, by=USER)
-    changed, deleted = audited(backup, set_rules("inbound", ""), deletion)
-    known = tuple(change for change in changed.changes if CHANGED_RULES not in change.field)
-
-    for entry, doubt in ((replace(changed, changes=known), "abridged"), (deleted, "was removed")):
-        result = restored(backup, [entry])
-        assert records_of(result)[WEB.id] == backup[1]
-        assert doubt in result.unclear[0]
-
-
 A, B, NEWER, LONG = "tenant-a", "tenant-b", "tenant-c", "tenant-" + "d" * 200
 TENANTS = tuple(Tenant(id=it, name=it[:9], **TIMES) for it in (A, B, LONG, NEWER))
 SHARED: dict[str, Record] = {
@@ -389,15 +250,40 @@ def test_a_withdrawn_share_stays_withdrawn(
     assert [it.startswith(doubt) for it in result.unclear] == [True] * bool(doubt)
 
 
-@pytest.mark.parametrize(("later", "is_named"), [([(A,)], True), ([(A,), None], False)])
-def test_a_reserved_node_that_the_backup_lacks_is_named(
-    later: list[Tenants], is_named: bool
-) -> None:
-    node = SHARED["node"].id
-    commands = (SetShare(kind="node", object_id=node, tenants=it, by=USER) for it in later)
-    result = restored(TENANTS, audited(TENANTS, *commands))
+def reservations(name: str, *later: Tenants) -> list[AuditRecord]:
+    """Return the audit records of a node that has joined with a new id, and was reserved."""
+    node = replace(a_node(name, boot_id=as_off("boot-1")), id=NODE_IDS.new("node"))
+    shares = (SetShare(kind="node", object_id=node.id, tenants=it, by=USER) for it in later)
+    return audited((*TENANTS, node), *shares)
 
-    assert ["reserve it again" in it for it in result.unclear] == [True] * is_named
+
+NODE_IDS = world_of().ids
+
+
+@pytest.mark.parametrize(
+    ("log", "awaited", "expected"),
+    [
+        (reservations("n2", (A,)), ("n1", "n2"), {"n2": (A,)}),
+        (reservations("n2", (A,), None), ("n1",), {}),
+        (reservations("n2", (A,)) + reservations("n2", (B,)), ("n1", "n2"), {"n2": (B,)}),
+        (reservations("n1", (A,)), ("n1",), {"n1": (A,)}),
+    ],
+)
+def test_a_node_that_has_joined_since_the_backup_stays_reserved(
+    log: list[AuditRecord], awaited: tuple[str, ...], expected: dict[str, Tenants]
+) -> None:
+    items = restored((a_cluster(), a_node("n1"), *TENANTS), log).items
+
+    names = {it.id: it.name for _, it in records_in(items, Node)}
+    assert {names[it.id]: it.tenants for _, it in records_in(items, Share)} == expected
+    assert made(list(items)).nodes == awaited
+
+
+def test_a_newer_node_that_was_reserved_and_removed_is_not_awaited() -> None:
+    (reserved,) = reservations("n2", (A,))
+    items = restored(TENANTS, [reserved, replace(reserved, action="node.removed")]).items
+
+    assert not list(records_in(items, Node, Share))
 
 
 HUB: dict[str, Any] = {"hub_cell_id": "hub000", "hub_name": "hub", "public": b"", "created_at": NOW}
