@@ -59,7 +59,7 @@ async def plan_create(context: Context, principal: Principal, new: NewVm) -> Pla
     """Return the plan for creating a VM. Raises what ``create_vm`` raises."""
     if new.cloud is not None:
         return await _plan_at_cloud(context, principal, new)
-    check_new_vm(context.state, principal.scope.tenant, new)
+    check_new_vm(context.state, principal.scope.tenant, new, by=principal)
     if new.spec.hardware.tpm:
         available(context.encryptor, "TPM states")
     check_capacity(context)

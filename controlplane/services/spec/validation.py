@@ -26,10 +26,12 @@ from controlplane.commands.shared_objects import may_use_pool, usable
 from controlplane.commands.upgrade import IMAGES_LEVEL, check_spec, require_level
 from controlplane.commands.vm.cpu import node_cpus, unknown_model
 from controlplane.commands.vm.vm_patch import partial_hugepages, too_many_labels, uneven_sockets
+from controlplane.services.context import Principal
 from controlplane.services.schemas.requests import CloudInit, NewVm
 from controlplane.services.spec.containers import check_has_root, new_container_faults
 from controlplane.services.spec.hardware import hardware_faults
 from controlplane.services.spec.image_cpu import cpu_level_faults
+from controlplane.services.spec.requested_addresses import requested_address_faults
 from controlplane.services.spec.user_data import cloud_init_faults
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.pools import is_managed
@@ -60,10 +62,12 @@ def check_new_vm(
     tenant: str,
     new: NewVm,
     refusal: Callable[[tuple[FieldError, ...]], Exception] = refusal_of,
+    *,
+    by: Principal | None = None,
 ) -> None:
     """Raise the ``refusal`` of all faults of a new VM, or UpgradeUnfinished for new fields.
 
-    A leader of an older release would drop fields that it does not know.
+    A leader of an older release would drop fields that it does not know. ``by`` requests the VM.
     """
     if new.cloud is not None:
         message = "a VM at a cloud has no node: plan it with a dry run of its creation"
@@ -73,7 +77,8 @@ def check_new_vm(
         require_level(state, IMAGES_LEVEL, "cloud_init")
     if new.expiry is not None:
         check_expiry_level(state)
-    if faults := new_vm_faults(state, tenant, new):
+    requested = () if by is None else requested_address_faults(state, by, tenant, new.spec.nics)
+    if faults := (*new_vm_faults(state, tenant, new), *requested):
         raise refusal(faults)
     check_has_root(new.spec)
 

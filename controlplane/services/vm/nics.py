@@ -20,6 +20,7 @@ from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.views import VmView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.growth import limit_faults, new_objections
+from controlplane.services.spec.requested_addresses import nic_address_faults
 from controlplane.services.spec.validation import network_faults
 from controlplane.services.vm import vms
 from controlplane.state.cluster_state import ClusterState
@@ -85,6 +86,7 @@ async def add_nic(context: Context, principal: Principal, reference: str, nic: N
     require_level(context.state, STORAGE_LEVEL, NIC_CHANGES)
     faults = [*network_faults(context.state, vm.tenant, nic.network, "/network")]
     changed = with_nic(context.state, vm, nic, nic.mac or "", faults)
+    faults += nic_address_faults(context.state, principal, vm.tenant, nic)
     check_spec(context.state, changed.spec)
     if all(fault.pointer != "/network" for fault in faults):
         unlimited = with_nic_spec(changed, len(vm.spec.nics), replace(nic, mbit_per_s=0))

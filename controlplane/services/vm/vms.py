@@ -147,7 +147,7 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
     if new.cloud is not None:
         creation = context.ports[CloudVms].creation(context, principal, new)
         return await start_operation(context, creation)
-    check_new_vm(context.state, principal.scope.tenant, new)
+    check_new_vm(context.state, principal.scope.tenant, new, by=principal)
     if new.spec.hardware.tpm:
         available(context.encryptor, "TPM states")
     check_capacity(context)

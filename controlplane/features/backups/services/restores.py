@@ -59,6 +59,7 @@ from controlplane.services.spec.label_selection import (
     traffic_notes,
 )
 from controlplane.services.spec.replaced_nics import with_inherited_groups, with_links
+from controlplane.services.spec.requested_addresses import requested_address_faults
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
@@ -327,6 +328,7 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     gone = {nic.pointer: nic for nic in exposed_nics(state, tenant, archived) if keeps_nics}
     others = (fault for fault in new_vm_faults(state, tenant, new) if fault.pointer not in gone)
     faults += (_with_remedy(each, order) for each in (*gone.values(), *others))
+    faults += requested_address_faults(state, found.principal, tenant, spec.nics, archived.ports)
     faults = [fault for fault in dict.fromkeys(faults) if fault.code not in NO_FAULTS]
     if faults:
         raise ValidationFailed(tuple(faults))

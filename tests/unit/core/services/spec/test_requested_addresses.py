@@ -1,0 +1,83 @@
+"""A tenant's operator cannot take the address of another machine on a bridge."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from shared.parts.attachments import BridgeFacts
+from shared.records.identity import Role
+from tests.worlds.api.tenant_world import make_user, token_of
+from tests.worlds.api.world import SPEC
+from tests.worlds.features.api_restores import Cell
+
+RANGE = {"subnet": "10.0.4.0/24", "first": "10.0.4.100", "last": "10.0.4.200"}
+INSIDE, OUTSIDE = "10.0.4.120", "10.0.4.7"
+RED = {"x-novacron-tenant": "red"}
+
+
+@pytest.fixture
+async def world():
+    made = Cell()
+    made.limit_requests()
+    await made.fill()
+    made.join("n3", bridges=(BridgeFacts(name="br0"),))
+    made.red = (await made.call("POST tenants", {"name": "red"}))["id"]
+    await made.call("POST networks", {"name": "lan", "bridge": "br0", **RANGE})
+    return made
+
+
+def operator_of(world, place):
+    token = token_of(world, make_user(world, "ada", {place: Role.OPERATOR}))
+    return {"authorization": f"Bearer {token}"}
+
+
+def vm_with(*addresses):
+    nics = [{"network": "lan", "address": address} for address in addresses]
+    return {"name": "app", "spec": {**SPEC, "power": "stopped", "nics": nics}}
+
+
+async def is_allowed(world, request, body, **headers):
+    async with world.client() as client:
+        answer = await client.post(f"/api/v1/{request}", json=body, headers=headers)
+    assert answer.is_success or "outside the range" in answer.text, answer.text
+    return answer.is_success
+
+
+@pytest.mark.parametrize(
+    ("place", "tenant", "address", "expected"),
+    [
+        ("red", "red", INSIDE, True),
+        ("red", "red", OUTSIDE, False),
+        ("", "red", OUTSIDE, True),
+        ("default", "default", OUTSIDE, True),
+    ],
+)
+async def test_address_outside_the_range_needs_a_cluster_wide_role(
+    world, place, tenant, address, expected
+):
+    login = operator_of(world, world.red if place == "red" else place)
+    login["x-novacron-tenant"] = tenant
+    await world.call("POST vms", {**vm_with(), "name": "other"}, **login)
+
+    for request, body in (
+        ("vms?dry_run=true", vm_with(address)),
+        ("vms/other/nics?dry_run=true", {"network": "lan", "address": address}),
+        ("vms", vm_with(address)),
+    ):
+        assert await is_allowed(world, request, body, **login) is expected
+
+
+@pytest.mark.parametrize(("address", "expected"), [(OUTSIDE, True), ("10.0.4.8", False)])
+async def test_restore_may_only_keep_such_an_address(world, address, expected):
+    vm = world.vm(world.vm_id)
+    ports = (replace(vm.ports[0], address=f"{OUTSIDE}/24"),)
+    world.state.put(replace(vm, tenant=world.red, ports=ports), world.state.revision)
+    series = world.back_up()
+    for record in (series, vm):
+        world.state.put(record, world.state.revision)
+
+    request = f"backups/{series.backups[0].id}/actions/restore"
+    order = {"name": "copy", "spec": {"nics": vm_with(address)["spec"]["nics"]}}
+    login = operator_of(world, world.red) | RED
+    assert await is_allowed(world, request, order, **login) is expected
