@@ -47,6 +47,7 @@ from shared.errors import StateConflict
 from shared.journals.migration import Leftover
 from shared.model import DiskSpec, Node, NodeState, Power, Vm
 from shared.parts.node_power import NodeLoss
+from shared.records.volumes import Volume
 
 # A transaction holds twice as many writes; the margin is for the last VM of a step.
 STEP_WRITES_MAX = 60
@@ -188,12 +189,14 @@ def _check_unprotected(transaction: Transaction, node: Node, vms: list[Vm]) -> N
             f"{named('VMs', protected)} would be deleted with node {node.name!r}, despite "
             "deletion protection: remove that first (novacron vm unprotect)"
         )
-    volumes = [
-        volume.name
+    attached = (disk.volume for vm in vms for disk in lost_disks(vm, node) if disk.volume)
+    lost = [*filter(None, (transaction.find(Volume, volume_id) for volume_id in attached))]
+    lost += (
+        volume
         for volume in volumes_on(transaction, node)
-        if volume.protected and volume.vm is None and volume.pool not in node.shared_pools
-    ]
-    if volumes:
+        if volume.vm is None and volume.pool not in node.shared_pools
+    )
+    if volumes := [volume.name for volume in lost if volume.protected]:
         raise StateConflict(
             f"{named('volumes', volumes)} would be deleted with node {node.name!r}, despite "
             "deletion protection: remove that first (novacron volume unprotect)"

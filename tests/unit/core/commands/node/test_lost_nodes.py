@@ -157,6 +157,11 @@ def test_removing_a_lost_node_with_protected_vms_or_volumes_is_refused() -> None
     )
     world.state.put(volume, 99)
     assert "novacron volume unprotect" in str(world.refused(remove(world)))
+    vm = world.vm(vm_id)
+    disks = (*vm.spec.disks, DiskSpec(name="orders", size_gib=1, volume=volume.id))
+    world.state.put(replace(vm, spec=replace(vm.spec, disks=disks)), 99)
+    world.state.put(volume := replace(volume, vm=vm_id, disk="orders"), 99)
+    assert "novacron volume unprotect" in str(world.refused(remove(world)))
     world.state.put(replace(volume, protected=False), 100)
     world.apply(remove(world))
 
