@@ -62,6 +62,7 @@ _NODE_REMOVED = "it was removed: if it is listed, confirm it off and remove it a
 _REMOVE_AGAIN = "it was removed: remove it again"
 _RULES_LOST = "it lacks newer rules: add them again"
 _RULES_NEWER = "it has newer rules that may allow more than the backup's: check them"
+_PEERS_NEWER = "its rules now name another group: check that it exists and has all its members"
 _PEER_RENEWED = "its credential was replaced: link it with a new token"
 _NO_PASSWORD = "the old password is deleted: set a new one if it is needed"
 _FACTOR_LOST = "the second factor has changed and is deleted: set it up again"
@@ -330,6 +331,8 @@ def _reduced_rules(
     kept = _common(old, later, limit)
     if not all(_allow(old, rule) for rule in kept):
         doubts.add(_RULES_NEWER)
+    if {rule.group for rule in kept} - {"", *(rule.group for rule in old)}:
+        doubts.add(_PEERS_NEWER)
     if not all(_allow(kept, rule) for rule in later):
         doubts.add(_RULES_LOST)
     return tuple(kept)
@@ -356,8 +359,8 @@ def _intersection(rule: FirewallRule, later: FirewallRule) -> FirewallRule | Non
     """Return a rule for what an old rule and a later one both allow; None if nothing.
 
     A group's addresses are unknown here, so the later peer applies if either names another group.
-    That cuts no guest off, even if the backup lacks the group: NICs are its members by its name,
-    also those of newer VMs (``features/ovn/unrecorded_nics.py``).
+    Its members are known from the nodes' record copies, even if the backup lacks them or the group
+    (``commands/cluster/found_filters.py``, ``features/ovn/unrecorded_nics.py``).
     """
     ranges = [ports for ports in (rule.ports, later.ports) if ports]
     ports = (max(low for low, _ in ranges), min(high for _, high in ranges)) if ranges else None

@@ -113,10 +113,10 @@ def _of_share(
     after = changes[-1][1]
     later = Share(id=share_id, tenants=tuple(after)) if isinstance(after, list) else None
     everyone = {*tenants, *(later.tenants if later else ())}
-    is_wider = last.action in _OF_PLACEMENT and any(
-        _may_use(record, it, later) and not _may_use(record, it, old) for it in everyone
-    )
     common = _common_share(record, old, later, tenants)
+    is_wider = last.action in _OF_PLACEMENT and any(
+        _may_use(record, it, later) and not _may_use(record, it, common or old) for it in everyone
+    )
     return Withdrawal(name, common, doubt=_WIDENED if is_wider else "")
 
 

@@ -85,7 +85,8 @@ def test_a_rule_has_its_last_peer_if_that_was_changed_to_or_from_a_group(
     result = restored((*backup, app) if has_app else backup, log)
 
     assert records_of(result)[WEB.id].inbound == rules(later)
-    assert ["may allow more" in doubt for doubt in result.unclear] == [True] * is_named
+    (doubt,) = result.unclear
+    assert ("may allow more" in doubt, "its members" in doubt) == (is_named, "@app" in later)
 
 
 @pytest.mark.parametrize(("old_out", "later_out", "counts"), [(0, 0, (100, 0)), (1, 1, (10, 1))])

@@ -229,6 +229,7 @@ Tenants = tuple[str, ...] | None
         ("template", (A,), [None], (), ""),
         ("template", None, [(A,)], None, ""),
         ("node", None, [(A,)], (A,), ""),
+        ("node", None, [(NEWER,)], (), "share of node n1 (it lacks newer tenants"),
         ("node", (A,), [(A, B)], (A,), "share of node n1 (it lacks newer tenants"),
         ("node", (A,), [None], (A,), "share of node n1 (it lacks newer tenants"),
         ("pool", (A, B), [(A,)], (A,), ""),
