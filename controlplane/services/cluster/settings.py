@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator
 from typing import Any, get_args, get_type_hints
 
-from msgspec import Meta, Struct
+from msgspec import UNSET, Meta, Struct
 from msgspec.structs import asdict
 
 from controlplane.commands.cluster.settings import ChangeSettings, SettingsPatch, check_new_parts
@@ -13,7 +13,7 @@ from controlplane.commands.upgrade import HARDWARE_LEVEL, STORAGE_LEVEL, has_lev
 from controlplane.commands.vm.cpu import model_here, node_cpu, ungrouped_cpus
 from controlplane.services.context import Context, Permission, Principal
 from controlplane.services.revisions import cluster_revision
-from controlplane.services.scope import needs
+from controlplane.services.scope import authorize, needs
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.states import RUNNING_POWERS
 from shared.errors import Unavailable
@@ -107,8 +107,20 @@ async def change_settings(
     """
     # A leader of the previous release would pass over these parts without a word.
     check_new_parts(context.state, patch)
+    if _purges(context.state.cluster(), patch):
+        authorize(principal, Permission.VMS_PURGE)
     await context.execute(ChangeSettings(patch=patch, by=principal.author))
     return await _show(context, principal)
+
+
+def _purges(cluster: Cluster | None, patch: SettingsPatch) -> bool:
+    """Return whether a patch shortens the retention of deleted VMs."""
+    if cluster is None or patch.deleted_vms is UNSET:
+        return False
+    keep_s = None if patch.deleted_vms is None else patch.deleted_vms.keep_s
+    if keep_s is None:
+        keep_s = DeletedVmSettings().keep_s
+    return keep_s is not UNSET and keep_s < cluster.deleted_vms.keep_s
 
 
 def request_limits(state: ClusterState) -> RequestLimits | None:

@@ -145,7 +145,7 @@ RULES: dict[str, Needs] = {
     "DELETE /backups/{backup}": CHANGE,
     "POST /backups/{backup}/actions/restore": CHANGE,
     "POST /peers/{peer}/actions/migrate": CHANGE_CELL,
-    "POST /backups/{backup}/actions/accept": CHANGE,
+    "POST /backups/{backup}/actions/accept": PURGE,
     "POST /backups/{backup}/actions/verify": CHANGE,
     "POST /backups/{backup}/actions/export": CHANGE,
     "GET /backups/{backup}/files": CHANGE,

@@ -137,9 +137,9 @@ async def delete_backup(context: Context, principal: Principal, reference: str) 
     return view
 
 
-@needs(Permission.VMS_WRITE)
+@needs(Permission.VMS_WRITE, Permission.VMS_PURGE)
 async def accept_backup(context: Context, principal: Principal, reference: str) -> BackupView:
-    """Accept an unusual backup and return it.
+    """Accept an unusual backup and return it. The last good one may then be deleted.
 
     Raises Forbidden, NotFound, StateConflict, UpgradeUnfinished, and what committing raises.
     """

@@ -17,7 +17,7 @@ from shared.model import NicSpec, Vm
 from shared.records.cluster import Cluster
 from shared.records.deleted import Deleted
 from shared.records.history_entries import Event
-from shared.records.identity import Role
+from shared.records.identity import ApiKey, Role
 from shared.records.standbys import StandbyCopy, StandbySeries
 from shared.records.volumes import Volume
 from tests.worlds.api.deleted import deleted_vm, report_removal, running_vm, used_volume
@@ -233,6 +233,27 @@ async def test_only_administrators_purge_what_an_undelete_could_bring_back(world
     assert bool(await listed(world)) is not is_allowed
     for kind, item_id in ((Vm, batched), (Vm, single), (Volume, volume_id)):
         assert world.state.find(kind, item_id).deleting is is_allowed
+
+
+@pytest.mark.parametrize(
+    ("deleted_vms", "status"),
+    [
+        ({"keep_s": 0}, 403),
+        ({"keep_s": None}, 403),
+        (None, 403),
+        ({}, 200),
+        ({"keep_s": 7 * 86_400}, 200),
+        ({"keep_s": 8 * 86_400}, 200),
+    ],
+)
+async def test_shorter_retention_needs_the_permission_to_purge(world, deleted_vms, status):
+    await world.call("PATCH cluster/settings", {"deleted_vms": {"keep_s": 7 * 86_400}})
+    token = token_of(world, make_user(world, "ups", {"": Role.CLUSTER_ADMIN}))
+    (key,) = (it.record for it in world.state.all_of(ApiKey) if it.record.id in token)
+    world.state.put(replace(key, scopes=("cluster:read", "cluster:write")), world.state.revision)
+
+    patch = {"deleted_vms": deleted_vms}
+    await world.call("PATCH cluster/settings", patch, status, authorization=f"Bearer {token}")
 
 
 async def test_operator_purges_what_a_deletion_would_not_keep(world):

@@ -211,10 +211,11 @@ function Actions({ backup }) {
     { label: "Export…", icon: "archive", not: forbidden("vms:export"), run: exportDisks },
     { label: "Delete…", icon: "cross", danger: true, not, run: remove },
   ];
+  const kept = not || forbidden("vms:purge");
   return [
     judgement?.verdict === "unusual" &&
       !judgement.accepted &&
-      h(Button, { key: "accept", not, label: `Accept ${name}`, onClick: accept }, "Accept…"),
+      h(Button, { key: "accept", not: kept, label: `Accept ${name}`, onClick: accept }, "Accept…"),
     h(Button, { key: "files", ...files }, "Files…"),
     !backup.many_moments &&
       h(
