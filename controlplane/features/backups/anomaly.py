@@ -1,4 +1,4 @@
-"""Compares each backup with the earlier incremental ones of its VM in the same target. Pure.
+"""Compares each backup with the earlier ones of its VM in the same target. Pure.
 
 Encryption rewrites much of a disk with data that neither compresses nor deduplicates. The limits
 are from the experiment in ``tests/vault/test_unusual_backups.py``.
@@ -46,16 +46,16 @@ def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
         earlier = backups[:position]
         gap_s = (backup.at - earlier[-1].at).total_seconds() if earlier else 0
         increment = Increment(backup.read_bytes, backup.kept_bytes, max(0, int(gap_s)))
-        if _is_increment(backup):
-            found = judge(increment, history, full_bytes)
-        elif any(set(backup.disks) <= set(other.disks) for other in earlier):
-            found = judge(increment, history, full_bytes, is_full=True)
+        is_known = any(set(backup.disks) <= set(other.disks) for other in earlier)
+        if _is_increment(backup) or is_known:
+            found = judge(increment, history, full_bytes, is_full=not _is_increment(backup))
         else:
             found = _not_judged("it is the first backup of a disk")
         if found.verdict is Verdict.UNUSUAL:
             since = max(backup.at, now) if now and backup.id == series.base else backup.at
             found = replace(found, holds=_to_hold(earlier, backup.at), until=since + HOLD)
-        elif _is_increment(backup):
+        elif _is_increment(backup) or (is_known and not _is_increment(earlier[-1])):
+            # Several full reads in a row are the VM's habit, as with a disk without bitmaps.
             history = (*history, increment)[-HISTORY_MAX:]
         if backup.mode is BackupMode.FULL:
             full_bytes = backup.read_bytes
@@ -72,7 +72,7 @@ def judge(
     compresses. What it has added then decides alone.
     """
     if len(history) < HISTORY_MIN:
-        return _not_judged(f"fewer than {HISTORY_MIN} earlier incremental backups")
+        return _not_judged(f"fewer than {HISTORY_MIN} comparable earlier backups")
     density = median(
         [past.kept_bytes / past.read_bytes for past in history if past.read_bytes] or [0]
     )
@@ -93,7 +93,7 @@ def judge(
 
 
 def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
-    """Return a series in which an outlier holds nothing; an incremental one joins the history."""
+    """Return a series in which an outlier holds nothing, and is part of the history."""
     assert outlier.judgement is not None, "an outlier has a verdict"
     after = replace(outlier, judgement=replace(outlier.judgement, accepted=True))
     gap_s = int(median([past.gap_s for past in series.history] or [0]))
@@ -101,7 +101,7 @@ def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
     return replace(
         series,
         backups=tuple(after if backup.id == outlier.id else backup for backup in series.backups),
-        history=history[-HISTORY_MAX:] if _is_increment(outlier) else series.history,
+        history=history[-HISTORY_MAX:],
     )
 
 

@@ -320,7 +320,7 @@ class SimulatedVault:
         """Put the backup together: what is not marked as changed comes from the base."""
         earlier = archives[request.base].disks if request.base else {}
         disks: dict[str, dict[int, int]] = {}
-        read = whole = 0
+        read = repeated = whole = 0
         for disk, token in job.tokens.items():
             link = job.links[token]
             marked = link.marked if disk in earlier else None
@@ -328,6 +328,9 @@ class SimulatedVault:
                 disks[disk] = dict(link.blocks)
                 read += request.sizes_bytes[disk]
                 whole += 1
+                if known := [old.disks[disk] for old in archives.values() if disk in old.disks]:
+                    new = link.blocks.items() - known[-1].items()
+                    repeated += max(0, request.sizes_bytes[disk] - len(new) * BLOCK_BYTES)
             else:
                 stored = {n: data for n, data in earlier[disk].items() if n not in marked}
                 changed = {n: link.blocks[n] for n in marked if n in link.blocks}
@@ -344,7 +347,7 @@ class SimulatedVault:
             disks=tuple(disks),
             size_gib=sum(request.sizes_bytes.values()) // GIB,
             read_bytes=read,
-            kept_bytes=int(read * self.kept_part),
+            kept_bytes=int((read - repeated) * self.kept_part),
             took_s=self.transfer_s,
             plan=request.plan,
         )

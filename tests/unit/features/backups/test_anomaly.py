@@ -123,6 +123,7 @@ def test_verdict(history: list[Increment], new: Increment, verdict: Verdict) -> 
         ("F.....F.", [5, 6, 7]),  # encrypted just before a full backup
         ("F.....P", [5, 6]),
         ("F....F", [5]),
+        ("FfffffF", [5, 6]),  # a VM whose backups are all full
         ("F.....N", [6]),
         ("F....." + "X" * 3 + ".", [5, 6, 8, 9]),
         ("F.....X..X.", [5, 6, 8, 9, 10]),
@@ -137,9 +138,9 @@ def test_what_a_plan_that_keeps_one_backup_leaves(days: str, left: list[int]) ->
     assert numbers(after(days)) == left
 
 
-def test_full_backups_stay_out_of_the_history() -> None:
-    series = after("F.....fP")
-    assert accepted(series, series.backups[-1]).history == after("F.....").history
+@pytest.mark.parametrize(("days", "count"), [("F.....f.", 6), ("F.....ff", 6), ("Ffffff", 5)])
+def test_only_repeated_full_backups_join_the_history(days: str, count: int) -> None:
+    assert len(after(days).history) == count
 
 
 def test_endless_outliers_hold_the_first_good_backup_and_few_others() -> None:

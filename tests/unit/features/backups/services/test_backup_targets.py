@@ -39,7 +39,7 @@ def backup(number: int, **changes: Any) -> Backup:
 
 def judged(*backups: Backup) -> tuple[Backup, ...]:
     first = Judgement(verdict=Verdict.NOT_JUDGED, reason="it is the first backup of a disk")
-    later = replace(first, reason="fewer than 5 earlier incremental backups")
+    later = replace(first, reason="fewer than 5 comparable earlier backups")
     return tuple(replace(b, judgement=later if n else first) for n, b in enumerate(backups))
 
 

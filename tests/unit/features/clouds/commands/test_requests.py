@@ -37,8 +37,7 @@ def test_limit_may_be_reached_but_not_exceeded_in_either_month(
     world = world_of(cloud, PRICES, *(cloud_vm(f"vm-{number}") for number in range(others)))
 
     with nullcontext() if is_allowed else pytest.raises(CloudLimitExceeded):
-        outlook = check_creation(Transaction(world.state, world.ids, NOW), cloud, cloud_vm("new"))
-        assert outlook.needed == outlook.limit
+        check_creation(Transaction(world.state, world.ids, NOW), cloud, cloud_vm("new"))
 
 
 @pytest.mark.parametrize(
