@@ -19,10 +19,11 @@ from shared.records.cluster import Cluster
 from shared.records.encryption.tenant_keys import TenantKey
 from shared.records.federation import Cell, Membership
 from shared.records.idempotency import IdempotencyRecord
-from shared.records.identity import Account, ApiKey, LoginLink, ServiceAccount, Session, Totp
+from shared.records.identity import Account, ApiKey, LoginLink, ServiceAccount, Session, Totp, User
 from shared.records.ledger import LedgerHead
 from shared.records.network.routers import LoadBalancer
 from shared.records.node_hardware import NodeHardware
+from shared.records.peering.peers import Peer
 from shared.records.policies import EventRule
 from shared.records.sign_on import Guesses, IdentityProvider
 from shared.records.standbys import StandbySeries
@@ -97,9 +98,18 @@ def _grants(record: Record | None) -> tuple[object, ...]:
     if isinstance(record, IdentityProvider):
         return (record.id, *((rule.group, rule.tenant, rule.role) for rule in record.rules))
     if isinstance(record, Account) and not record.disabled:
-        trusts = record.trusts if isinstance(record, ServiceAccount) else ()
-        return (record.id, *record.roles.items(), *trusts)
+        return (record.id, *record.roles.items(), *_credentials(record))
+    if isinstance(record, Peer) and record.grant is not None:
+        return (record.grant.sha256, *record.grant.tenants)
     return ()
+
+
+def _credentials(account: Account) -> tuple[object, ...]:
+    if not isinstance(account, User):
+        return account.trusts if isinstance(account, ServiceAccount) else ()
+    # A user's first second factor ends the logins with the password alone.
+    factor = account.second_factor
+    return account.password, factor and factor.secret
 
 
 def _differs(before: object, after: object) -> bool:

@@ -19,6 +19,7 @@ from shared.records.admission import Admission
 from shared.records.backups import BackupTarget
 from shared.records.cluster import Cluster
 from shared.records.identity import ApiKey, Role, ServiceAccount, Session, Trust, User
+from shared.records.peering.peers import Peer
 from shared.records.sign_on import GroupRole, IdentityProvider
 from shared.records.standbys import StandbySeries
 from shared.records.volumes import Volume
@@ -80,6 +81,7 @@ def test_the_ignored_fields_exist() -> None:
 
 RULE = GroupRole(group="staff", tenant="default", role=Role.OPERATOR)
 TRUST = Trust(id="trust-1", provider="ci", claims={"repo": "shop"})
+FACTOR = replace(RECORDS[User].totp, confirmed=True)
 ENABLED = {"disabled": False, "roles": {"default": Role.OPERATOR}}
 
 
@@ -94,6 +96,12 @@ ENABLED = {"disabled": False, "roles": {"default": Role.OPERATOR}}
         (User, ENABLED, ENABLED | {"roles": {"default": Role.VIEWER}}, True),
         (User, ENABLED | {"disabled": True}, ENABLED, False),
         (User, ENABLED, ENABLED | {"logins": ()}, False),
+        (User, ENABLED, ENABLED | {"password": "other"}, True),
+        (User, ENABLED | {"totp": None}, ENABLED | {"totp": FACTOR}, True),
+        (User, ENABLED | {"totp": FACTOR}, ENABLED | {"totp": replace(FACTOR, last_step=9)}, False),
+        (Peer, {}, None, True),
+        (Peer, {}, {"grant": replace(RECORDS[Peer].grant, tenants=())}, True),
+        (Peer, {}, {"name": "other"}, False),
         (ServiceAccount, ENABLED | {"trusts": (TRUST,)}, ENABLED | {"trusts": ()}, True),
         (ServiceAccount, ENABLED | {"trusts": ()}, ENABLED | {"trusts": (TRUST,)}, False),
         (IdentityProvider, {"rules": (RULE,)}, {"rules": ()}, True),
