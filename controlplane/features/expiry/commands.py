@@ -27,9 +27,14 @@ SHUTDOWN_DEADLINE_S = 600.0
 
 
 def is_due(vm: Vm, now: datetime) -> bool:
-    """Return whether a VM has reached its date, and has not been shut down for it."""
-    expiry = vm.expiry
+    """Return whether a VM has reached its date, and has not been shut down for it.
+
+    It waits for a restore over it, whose start of an expired VM would cancel the expiry.
+    """
+    expiry, claim = vm.expiry, vm.status.backup
     if expiry is None or expiry.expired_at is not None or vm.deleting or vm.adoption is not None:
+        return False
+    if claim is not None and claim.restores:
         return False
     return expiry.until is not None and expiry.until <= now
 

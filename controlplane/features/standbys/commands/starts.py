@@ -16,6 +16,7 @@ from datetime import timedelta
 from msgspec import Struct
 from msgspec.structs import replace
 
+from controlplane.commands.admission_rules import needs_expiry
 from controlplane.commands.conditions import without_condition
 from controlplane.commands.deleted.freed_volumes import free_volumes
 from controlplane.commands.generation_ids import with_new_generation_id
@@ -61,6 +62,10 @@ from shared.text.standby_text import missing_words
 STANDBY_START = "vm.standby_start"
 # The standby's node may have to finish a merge of large files first.
 START_DEADLINE = timedelta(hours=1)
+_STAYS_EXPIRED = (
+    "it stays stopped: it has expired, and an admission rule requires a new date (novacron vm set "
+    "--for)"
+)
 
 NodeCheck = Callable[[Transaction, Vm, str], None]
 
@@ -213,7 +218,8 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         salvaged = salvage_disks(transaction, vm, disks, by)
         started = _with_disks(transaction, vm, disks, confirmed, copy)
         container, why_stopped = settings_for_copy(copy, vm)
-        power = Power.STOPPED if why_stopped else started.spec.power
+        is_expired = bool(vm.expiry and vm.expiry.expired_at and needs_expiry(transaction, vm))
+        power = Power.STOPPED if why_stopped or is_expired else started.spec.power
         started = replace(started, spec=replace(started.spec, container=container, power=power))
         started = with_new_generation_id(transaction, started)
         started = replace_firmware(transaction, started, _firmware_of(transaction, vm, copy))
@@ -237,6 +243,7 @@ def start_from(confirmed: Confirmed, check: NodeCheck) -> Effect:
         delete_series(transaction, confirmed.series)
         retire(transaction, transaction.standby_series_of(vm.id))
         notes = _record_start(transaction, vm, transaction.vm(vm.id), copy, by)
+        notes += [_STAYS_EXPIRED] if is_expired else []
         return replace(operation, notes=(*operation.notes, *notes))
 
     return effect

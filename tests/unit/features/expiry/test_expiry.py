@@ -12,7 +12,7 @@ from controlplane.commands.operations import CREATE_DEADLINE, ExpireOperation
 from controlplane.commands.transaction import Author
 from controlplane.commands.upgrade import STORAGE_LEVEL
 from controlplane.commands.vm.reports import ObserveVm
-from controlplane.features.expiry.commands import CountRetention, ExpireVm, UndoExpiry
+from controlplane.features.expiry.commands import CountRetention, ExpireVm, UndoExpiry, is_due
 from shared.errors import StateConflict
 from shared.journals.backups import BackupClaim
 from shared.messages.protocol import VmReport
@@ -192,6 +192,15 @@ async def test_a_request_voids_a_planned_deletion(cell: Expiring, requests: Any)
         await cell.send(*request)
     with pytest.raises(StateConflict, match="has changed"):
         cell.apply(deletion)
+
+
+@pytest.mark.parametrize("restores", [False, True])
+async def test_the_shutdown_waits_for_a_restore_over_the_vm(cell: Expiring, restores: bool) -> None:
+    await cell.create(for_s=60)
+    cell.clock.at += timedelta(minutes=1)
+    claim = BackupClaim(operation="op-1", restores=restores)
+    cell.change(status=replace(cell.record.status, backup=claim))
+    assert is_due(cell.record, cell.clock.at) is not restores
 
 
 async def test_a_protected_vm_is_only_shut_down(cell: Expiring) -> None:
