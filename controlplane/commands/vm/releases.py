@@ -21,7 +21,7 @@ from controlplane.commands.operations import (
     vm_removed,
 )
 from controlplane.commands.shared_objects import Records
-from controlplane.commands.standby_series import delete_standby_of, retire
+from controlplane.commands.standby_series import delete_standby_of, retire, why_copies_stay
 from controlplane.commands.transaction import Author, Transaction
 from shared.derived.disk_claims import backup_tie
 from shared.derived.live_changes import change_tie
@@ -133,6 +133,8 @@ def _blockers(transaction: Transaction, vm: Vm) -> Iterator[str]:
             f"its files from before a migration are still on {names}: wait until they are "
             "deleted, or remove a node that never returns (novacron node rm --lost)"
         )
+    if why := why_copies_stay(vm, transaction.standby_series_of(vm.id)):
+        yield f"{why}: start it from a copy first (novacron standby start {vm.name})"
     if vm.adoption is None:
         yield from _blockers_of_created(transaction, vm)
 

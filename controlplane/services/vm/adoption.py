@@ -161,13 +161,12 @@ def _standby_notes(context: Context, vm: Vm) -> list[str]:
 def _release(context: Context, principal: Principal, vm: Vm) -> Command[str]:
     """Return the command that releases a VM, if the caller may do that.
 
-    One that NovaCron has created takes its node's resources past all quotas from then on, so that
-    needs the right to change nodes, as an adoption does.
+    It takes its node's resources past all quotas and costs from then on, so that needs the right
+    to change nodes, as an adoption does.
     """
     if vm.cloud is not None:
         return context.ports[CloudVms].release(principal, vm)
-    if vm.adoption is None:
-        authorize(principal, Permission.NODES_WRITE)
+    authorize(principal, Permission.NODES_WRITE)
     return ReleaseVm(vm_id=vm.id, by=principal.author)
 
 

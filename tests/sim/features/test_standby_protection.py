@@ -14,6 +14,8 @@ from controlplane.commands.resources.shares import SetShare
 from controlplane.commands.transaction import Author
 from controlplane.commands.vm.vm_patch import VmPatch
 from controlplane.features.expiry.checks import check_expiries
+from controlplane.features.policies.schemas import NewAdmissionRule
+from controlplane.features.policies.services.admission_rules import create_admission_rule
 from controlplane.features.standbys.services.standbys import STANDBYS
 from controlplane.features.standbys.services.starts import StandbyStartOrder, start_from_standby
 from controlplane.services.cluster.restore_review import confirm_restore
@@ -22,6 +24,7 @@ from controlplane.services.node.drains import drain_node, plan_drain
 from controlplane.services.resources.named_resources import delete_item
 from controlplane.services.schemas.requests import DrainOrder, MigrateOrder, NewSnapshot, NewVm
 from controlplane.services.schemas.restore_review import RestoreConfirmation
+from controlplane.services.vm.adoption import release_vm
 from controlplane.services.vm.disk_moves import DiskMoveOrder, move_disk
 from controlplane.services.vm.disks import remove_disk, revert_vm, take_snapshot
 from controlplane.services.vm.migrations import migrate_vm, plan_migration
@@ -32,6 +35,7 @@ from shared.errors import Forbidden, StateConflict
 from shared.model import BootSpec, DiskSpec, Power, VmSpec
 from shared.parts.attachments import PoolFile
 from shared.records.identity import Tenant
+from shared.records.policies import Mode
 from tests.sim.bench import ADMIN
 from tests.sim.components.images import add_image, from_image
 from tests.sim.components.node import SHARED_POOL
@@ -274,8 +278,30 @@ def test_copies_of_a_vm_without_its_disk_outlast_their_standby(while_off: bool) 
             await asyncio.sleep(60)
             with pytest.raises(StateConflict, match="only data"):
                 await delete_vm(bench.cluster.context(), ADMIN, "web-1")
+            with pytest.raises(StateConflict, match="only data"):
+                await release_vm(bench.cluster.context(), ADMIN, "web-1")
             await bench.start_from()
             assert bench.data() == copied
+
+    run(story)
+
+
+def test_expired_vm_stays_stopped_on_its_copy_if_a_rule_requires_an_expiry() -> None:
+    async def story(bench: StandbyBench) -> None:
+        await bench.protect(every_s=HOUR_S)
+        context, keeper = bench.cluster.context(), bench.keeper
+        await change_vm(context, ADMIN, "web-1", VmPatch(expiry=ExpiryPatch(for_s=60)))
+        rule = NewAdmissionRule(name="ends", expression="vm.expires", message="no", mode=Mode.DENY)
+        await create_admission_rule(context, ADMIN, rule)
+        await asyncio.sleep(900)
+
+        started = await bench.succeeds(
+            start_from_standby(context, ADMIN, "web-1", StandbyStartOrder())
+        )
+
+        assert any("requires a new date" in note for note in started.notes)
+        assert (bench.node, bench.vm.spec.power) == (keeper, Power.STOPPED)
+        assert bench.vm.expiry is not None
 
     run(story)
 

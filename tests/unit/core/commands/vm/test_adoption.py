@@ -137,6 +137,14 @@ async def test_missing_vm_names_the_adopt_command_only_to_users_who_see_nodes(wo
     assert answer.json()["detail"] == "there is no VM 'web'"
 
 
+async def test_only_a_cluster_wide_operator_releases_an_adopted_vm(world: World) -> None:
+    await call(world, "POST", "nodes/n1/actions/adopt", {"domain": "web"})
+    member = token_of(world, make_user(world, "ada", {DEFAULT_TENANT: Role.OPERATOR}))
+    async with world.client(token=member) as client:
+        answer = await client.post("/api/v1/vms/web/actions/release")
+    assert "nodes:write" in answer.json()["detail"]
+
+
 async def test_a_node_does_not_call_an_adopted_domain_a_stranger(world: World) -> None:
     await call(world, "POST", "nodes/n1/actions/adopt", {"domain": "web"})
     report_domains(world)

@@ -149,7 +149,7 @@ function Domain({ domain, isChosen, toggle }) {
 
 /** @param {{vms: VmRow[]}} props */
 function Adopted({ vms }) {
-  const not = forbidden("vms:write");
+  const not = forbidden("nodes:write") || forbidden("vms:write");
   return [
     h(
       Table,
