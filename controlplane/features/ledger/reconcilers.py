@@ -167,12 +167,13 @@ class CloseDays:
             )
 
     def _is_just_restored(self) -> bool:
-        """Return whether a restore is so recent that replicas with newer files may still start."""
+        """Return whether newer files may still arrive, from a replica or from a person."""
         cluster = self._term.state.cluster()
         if cluster is None or cluster.restored is None:
             return False
         age_s = (self._term.clock.now() - cluster.restored.at).total_seconds()
-        return age_s < self._times.close_after_s
+        times = self._times
+        return age_s < (times.wait_max_s if cluster.restored.awaits_review else times.close_after_s)
 
     def _unfenced_since(self) -> int | None:
         """Return the earliest time since which a node with VMs is unreachable but not fenced."""

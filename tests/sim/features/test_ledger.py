@@ -221,6 +221,10 @@ async def lose_two_days(it: Office) -> tuple[bytes, list[Day]]:
     return backup, days
 
 
+def has_files(it: Office) -> bool:
+    return any(SECOND in replica.ledger_files.files for replica in it.cluster.replicas.values())
+
+
 async def recover(it: Office, backup: bytes) -> list[Day]:
     """Restore on the first replica, and start the others an hour after it."""
     first, *others = it.cluster.replicas.values()
@@ -234,6 +238,10 @@ async def recover(it: Office, backup: bytes) -> list[Day]:
         each.start()
     await asyncio.sleep(TURNS_S)
     it.cluster.skip(5 * HOUR_S)
+    await asyncio.sleep(TURNS_S)
+    assert it.witness.head is not None
+    assert it.witness.head.day == (SECOND if has_files(it) else FIRST), "it waits for the review"
+    await it.disaster.confirm()
     await it.until(lambda: it.witness.head is not None and it.witness.head.day == SECOND)
     return await it.audited()
 
@@ -280,6 +288,7 @@ def test_a_backup_from_before_the_upgrade_costs_no_file() -> None:
         await it.audited()
         await it.disaster.strike(backup)
         await it.disaster.until_recovered()
+        await it.disaster.confirm()
         await finalize_upgrade(it.cluster.context(), ADMIN)
         await it.until(lambda: it.witness.begun_s > start_of(SECOND))
         await it.close(SECOND)
