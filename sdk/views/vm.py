@@ -315,6 +315,7 @@ class VmView(Struct, frozen=True):
     live_change: str | None = None
     peer_migration: PeerMigrationView | None = None
     moved: MovedView | None = None
+    source_may_run: bool = False
     spec: VmSpec = VmSpec()
     status: VmStatusView = VmStatusView()
 

@@ -68,8 +68,8 @@ def verdict_on(vm: Fields | None, *, is_ready: bool, is_tainted: bool) -> Verdic
 
 
 def _may_run_elsewhere(vm: Fields) -> bool:
-    """The guest of a VM that has migrated to another cluster or to a cloud runs there."""
-    return bool(vm.get("peer_migration") or vm.get("moved"))
+    """Its guest may run in another cluster, at a cloud, or at the source of its import."""
+    return any(map(vm.get, ("peer_migration", "moved", "source_may_run")))
 
 
 class Nodes:

@@ -165,7 +165,8 @@ class VmView(Struct, frozen=True, kw_only=True):
     ``live_change`` is the id of the operation that is changing its running guest. The answer to a
     request that has begun one has it even if it has already ended. ``peer_migration`` is set while
     it migrates between clusters, and for the stopped VM that stays behind. ``moved`` is set for
-    the original of a VM at a cloud.
+    the original of a VM at a cloud. ``source_may_run``: it is held, because the guest from which it
+    was imported may be running.
     """
 
     id: str
@@ -189,6 +190,7 @@ class VmView(Struct, frozen=True, kw_only=True):
     live_change: str | None
     peer_migration: PeerMigrationView | None
     moved: MovedView | None
+    source_may_run: bool
     spec: VmSpec
     status: VmStatusView
 
@@ -325,6 +327,7 @@ def vm_view(versioned: Versioned[Vm], epoch: int, node: Node | None) -> VmView:
         live_change=change.operation if change is not None and change.pending else None,
         peer_migration=None if vm.transit is None else peer_migration_view(vm),
         moved=None if vm.moved is None else _moved(vm.moved),
+        source_may_run=bool(vm.old_self and vm.old_self.why_held),
         spec=vm.spec if vm.cloud is None else replace(vm.spec, power=shown_power(vm)),
         status=VmStatusView(
             phase=vm_phase(vm),

@@ -9557,7 +9557,8 @@ export interface VmUndeleteOrderInput {
  * reports them. `live_change` is the id of the operation that is changing its running guest. The
  * answer to a request that has begun one has it even if it has already ended. `peer_migration`
  * is set while it migrates between clusters, and for the stopped VM that stays behind. `moved`
- * is set for the original of a VM at a cloud.
+ * is set for the original of a VM at a cloud. `source_may_run`: it is held, because the guest
+ * from which it was imported may be running.
  */
 export interface VmView {
   id: string;
@@ -9581,6 +9582,7 @@ export interface VmView {
   live_change: string | null;
   peer_migration: PeerMigrationView | null;
   moved: MovedView | null;
+  source_may_run: boolean;
   spec: VmSpec;
   status: VmStatusView;
 }

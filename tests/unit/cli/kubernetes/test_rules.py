@@ -40,8 +40,11 @@ def test_planted_bug_taint_on_unknown(monkeypatch):
         test_verdict_on_a_node(False, False)
 
 
-def test_vm_that_has_left_for_another_cluster_taints_no_node():
-    vm = {"status": {"phase": "Stopped"}, "peer_migration": {"stage": "migrated"}}
+@pytest.mark.parametrize(
+    "away", [{"peer_migration": {"stage": "migrated"}}, {"source_may_run": True}], ids=str
+)
+def test_vm_whose_guest_may_run_elsewhere_taints_no_node(away):
+    vm = {"status": {"phase": "Stopped"}, **away}
     assert nodes.verdict_on(vm, is_ready=False, is_tainted=False) is Verdict.LEAVE
 
 
