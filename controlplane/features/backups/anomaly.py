@@ -56,7 +56,7 @@ def judged(series: BackupSeries, now: datetime | None = None) -> BackupSeries:
             found = replace(found, holds=_to_hold(earlier, backup.at), until=since + HOLD)
         elif _is_increment(backup) or (is_known and not _is_increment(earlier[-1])):
             # Several full reads in a row are the VM's habit, as with a disk without bitmaps.
-            history = (*history, increment)[-HISTORY_MAX:]
+            history = _with(history, backup, increment.gap_s)
         if backup.mode is BackupMode.FULL:
             full_bytes = backup.read_bytes
         backups[position] = replace(backup, judgement=found)
@@ -97,11 +97,10 @@ def accepted(series: BackupSeries, outlier: Backup) -> BackupSeries:
     assert outlier.judgement is not None, "an outlier has a verdict"
     after = replace(outlier, judgement=replace(outlier.judgement, accepted=True))
     gap_s = int(median([past.gap_s for past in series.history] or [0]))
-    history = (*series.history, Increment(outlier.read_bytes, outlier.kept_bytes, gap_s))
     return replace(
         series,
         backups=tuple(after if backup.id == outlier.id else backup for backup in series.backups),
-        history=history[-HISTORY_MAX:],
+        history=_with(series.history, outlier, gap_s),
     )
 
 
@@ -133,6 +132,12 @@ def _to_hold(earlier: Sequence[Backup], at: datetime) -> tuple[str, ...]:
     if len(set(last).union(*holds)) > HOLDS_MAX:
         return holds[-1]
     return tuple(dict.fromkeys((*holds[-1][:1], *last)))
+
+
+def _with(history: Sequence[Increment], backup: Backup, gap_s: int) -> tuple[Increment, ...]:
+    """A full read counts as none: beside whole disks, no incremental backup would look large."""
+    read_bytes = backup.read_bytes if _is_increment(backup) else 0
+    return (*history, Increment(read_bytes, backup.kept_bytes, gap_s))[-HISTORY_MAX:]
 
 
 def _is_increment(backup: Backup) -> bool:

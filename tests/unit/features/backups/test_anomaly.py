@@ -123,6 +123,7 @@ def test_verdict(history: list[Increment], new: Increment, verdict: Verdict) -> 
         ("F.....F.", [5, 6, 7]),  # encrypted just before a full backup
         ("F.....P", [5, 6]),
         ("F....F", [5]),
+        ("F....." + "f" * 7 + "X", [12, 13]),
         ("FfffffF", [5, 6]),  # a VM whose backups are all full
         ("F.....N", [6]),
         ("F....." + "X" * 3 + ".", [5, 6, 8, 9]),
