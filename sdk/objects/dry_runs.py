@@ -70,7 +70,8 @@ def try_change(
     if nics is None or not nics.added:
         return verdict
     # A stop or a removal may have to come first, so test them as those of its replacement.
-    spec = {name: view["spec"][name] for name in ("vcpus", "memory_mib")} | {"nics": list(nics)}
+    kept = kind.with_kept_values(inventory, fields, view)["spec"]["nics"]
+    spec = {name: view["spec"][name] for name in ("vcpus", "memory_mib")} | {"nics": kept}
     probe = try_creation(inventory, kind, {"name": view["name"], "spec": spec}, view["id"])
     added = {("spec", "nics", index) for index in range(len(nics) - len(nics.added), len(nics))}
     refused = [found for found in probe.objections if found.path[:3] in added]

@@ -6,7 +6,7 @@ import json
 
 import pytest
 
-from sdk.objects.dry_runs import Verdict
+from sdk.objects.dry_runs import Objection, Verdict
 from tests.worlds.integration.declared import Team
 
 VM = """
@@ -148,6 +148,25 @@ def test_nics_behind_a_new_one_keep_their_addresses_and_groups(team, after, kept
     for new, old in kept.items():
         assert nics[new] | {"gateway": None} == before[old] | {"gateway": None}
     team.assert_no_drift()
+
+
+def test_plan_tests_the_address_that_a_moved_nic_keeps(team, monkeypatch):
+    for name in "ab":
+        team.run("network", "create", name, "--overlay")
+    team.write(f"{VM.replace('running', 'stopped')}      nics: [{{network: a}}]\n")
+    team.apply()
+    (before,) = team.get("/vms/web/nics")["items"]
+
+    def refusing(_inventory, _kind, fields, _replaces):
+        nics = enumerate(fields["spec"]["nics"])
+        kept = [("spec", "nics", at, "mac") for at, nic in nics if nic.get("mac") == before["mac"]]
+        return Verdict(objections=[Objection(path, "not_allowed", "is refused") for path in kept])
+
+    monkeypatch.setattr("sdk.objects.dry_runs.try_creation", refusing)
+    team.edit("[{network: a}]", "[{network: b}, {network: a}]")
+
+    assert "is refused" in team.apply(status=2)
+    assert team.get("/vms/web/nics")["items"] == [before]
 
 
 @pytest.mark.parametrize(
