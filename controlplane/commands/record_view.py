@@ -182,6 +182,9 @@ class RecordView:
         stored = (n for n in self._state.outside_networks() if (Network, n.id) not in self._changes)
         return [*stored, *(network for network in self._changed(Network) if network.outside)]
 
+    def is_node_address(self, address: str) -> bool:
+        return self._state.is_node_address(address)
+
     def ovn_nic_count(self) -> int:
         """Return the number of NICs in all overlay networks, with this transaction's changes."""
         more = sum(ovn_nics(after) - ovn_nics(before) for before, after in self.changes_of(Vm))

@@ -8,7 +8,7 @@ from typing import Protocol
 from controlplane.commands.shared_objects import Records
 from controlplane.state.unrecorded_index import UnrecordedIndex, address_key
 from shared.errors import StateConflict
-from shared.model import Vm
+from shared.model import DEFAULT_TENANT, Vm
 from shared.parts.attachments import Port, bare_address
 from shared.parts.restores import UnrecordedVm
 from shared.records.cluster import Cluster
@@ -36,6 +36,17 @@ class Reservations(Records, Protocol):
     def vms_with_virtual_ip(self, network: str, address: str) -> list[Vm]: ...
 
     def outside_networks(self) -> Iterable[Network]: ...
+
+    def is_node_address(self, address: str) -> bool: ...
+
+
+def is_closed_to(records: Reservations, tenant: str, network: Network, address: str) -> bool:
+    """Return whether a node has an address on a bridge, so that a file server may trust it.
+
+    Only requested addresses are tested, since that reads all nodes. ``default`` is trusted.
+    """
+    is_bridged = network.ovn is None and not network.nat
+    return is_bridged and tenant != DEFAULT_TENANT and records.is_node_address(address)
 
 
 def tenant_name(records: Records, tenant_id: str) -> str:

@@ -220,6 +220,10 @@ class ClusterState:
         """Return the networks with an uplink, in no order."""
         return self._outside_networks.values()
 
+    def is_node_address(self, address: str) -> bool:
+        inventories = (node.record.inventory for node in self.nodes.values())
+        return any(address in inventory.addresses for inventory in inventories if inventory)
+
     def vm_ids_in_group(self, tenant: str, name: str) -> Collection[str]:
         """Return the VMs that have a NIC with a security group, in no order."""
         return self._vm_index.by_group.get((tenant, name), ())

@@ -16,6 +16,7 @@ from controlplane.commands.reservations import (
     Reservations,
     address_holders,
     holder_name,
+    is_closed_to,
     reserved_by,
 )
 from controlplane.commands.restored import is_recovering
@@ -130,6 +131,8 @@ def _why_taken(records: Reservations, tenant: str, network: Network, address: st
         return "may be in use until all nodes have reported after the cluster restore: try later"
     if (holder := records.vm_id_by_address(network.key, address)) is not None:
         return f"is the address of {holder_name(records, tenant, holder)}: choose a free one"
+    if is_closed_to(records, tenant, network, address):
+        return "is the address of a node: choose a free one"
     users = records.vms_with_virtual_ip(network.key, address)
     if any(vm.tenant != tenant for vm in users):
         return "is a virtual IP of another tenant: choose a free one"

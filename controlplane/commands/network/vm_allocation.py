@@ -20,6 +20,7 @@ from controlplane.commands.reservations import (
     Reservations,
     address_holders,
     holder_name,
+    is_closed_to,
     reserved_by,
 )
 from controlplane.commands.restored import is_recovering
@@ -339,6 +340,8 @@ def _why_not(
         return "not_allowed", f"is reserved: network {network.name!r} begins at {network.first}"
     if _is_for_routers(library, network, str(address)):
         return "not_allowed", "is reserved for routers and floating IPs"
+    if is_closed_to(library, tenant, network, str(address)):
+        return "not_allowed", "is the address of a node: choose another"
     holder = library.vm_id_by_address(network.key, str(address))
     if holder is not None:
         return "duplicate", f"{holder_name(library, tenant, holder)} already has it"

@@ -1,7 +1,8 @@
 """Keeps a tenant's members from taking the address of another machine on a bridge. Pure.
 
-Anti-spoofing lets a guest use whatever address its NIC has. Outside a network's range, that may be
-the address of a node, which a file server trusts.
+Anti-spoofing lets a guest use whatever its NIC has. Outside a network's range, an IP address may be
+that of a server or of a client that it trusts. With a manufacturer's MAC, a guest could
+draw a physical machine's traffic to itself.
 """
 
 from __future__ import annotations
@@ -17,6 +18,9 @@ from shared.errors import FieldError
 from shared.model import DEFAULT_TENANT, NicSpec
 from shared.parts.attachments import Port
 from shared.records.networks import Network
+from shared.text.mac_addresses import is_assigned_mac
+
+_ASK = "or ask an operator of the whole cluster"
 
 
 def requested_address_faults(
@@ -39,26 +43,35 @@ def nic_address_faults(
     pointer: str = "",
     had: Sequence[Port] = (),
 ) -> Iterator[FieldError]:
-    """Yield a fault if only a cluster-wide operator may request a NIC's address.
+    """Yield a fault for each address of a NIC that only a cluster-wide operator may request.
 
     As with trunks, the tenant ``default`` is trusted. The allocation reports invalid addresses.
     """
-    is_trusted = tenant == DEFAULT_TENANT or Permission.NODES_WRITE in principal.permissions
-    if nic.address is None or is_trusted:
+    if tenant == DEFAULT_TENANT or Permission.NODES_WRITE in principal.permissions:
         return
     network = usable(state, Network, nic.network, tenant)
-    if network is None or network.subnet is None or network.ovn is not None or network.nat:
+    if network is not None and (network.ovn is not None or network.nat):
         return
-    try:
-        address = ipaddress.ip_address(nic.address)
-    except ValueError:
-        return
-    if address not in ipaddress.ip_network(network.subnet) or is_in_range(network, str(address)):
-        return
-    earlier = (port.address for port in had if port.network_key == network.key and port.address)
-    if all(ipaddress.ip_interface(own).ip != address for own in earlier):
+    key = nic.network if network is None else network.key
+    own = [port for port in had if port.network_key == key]
+    is_guarded = network is None or network.guarded
+    if nic.mac and is_guarded and is_assigned_mac(nic.mac) and all(p.mac != nic.mac for p in own):
+        message = f"has a manufacturer's prefix: choose one that begins with 52:54:00, {_ASK}"
+        yield FieldError(f"{pointer}/mac", "not_allowed", message)
+    if network is not None and nic.address and _is_outside(network, nic.address, own):
         message = (
             f"is outside the range of network {network.name!r}: choose one from {network.first} "
-            f"to {network.last}, or ask an operator of the whole cluster"
+            f"to {network.last}, {_ASK}"
         )
         yield FieldError(f"{pointer}/address", "not_allowed", message)
+
+
+def _is_outside(network: Network, text: str, own: Sequence[Port]) -> bool:
+    try:
+        address = ipaddress.ip_address(text)
+    except ValueError:
+        return False
+    if network.subnet is None or address not in ipaddress.ip_network(network.subnet):
+        return False
+    earlier = (ipaddress.ip_interface(port.address).ip for port in own if port.address)
+    return not is_in_range(network, str(address)) and address not in earlier

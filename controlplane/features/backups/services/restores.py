@@ -72,7 +72,7 @@ from controlplane.services.vm.disks import check_capacity
 from controlplane.state.cluster_state import ClusterState
 from shared.derived.container_settings import differing_settings, has_same_image, stays_stopped
 from shared.derived.live_changes import without_leaving_nics
-from shared.derived.vm_properties import settings_hold
+from shared.derived.vm_properties import ports_of, settings_hold
 from shared.errors import FieldError, NotFound, StateConflict, ValidationFailed
 from shared.model import Node, NodeState, Power, Vm, VmSpec
 from shared.parts.nic_places import NicPlaces
@@ -328,7 +328,8 @@ def _new_vm(state: ClusterState, found: _Found, order: RestoreOrder) -> NewVm:
     gone = {nic.pointer: nic for nic in exposed_nics(state, tenant, archived) if keeps_nics}
     others = (fault for fault in new_vm_faults(state, tenant, new) if fault.pointer not in gone)
     faults += (_with_remedy(each, order) for each in (*gone.values(), *others))
-    faults += requested_address_faults(state, found.principal, tenant, spec.nics, archived.ports)
+    had = ports_of(archived.id, archived.spec, archived.ports)
+    faults += requested_address_faults(state, found.principal, tenant, spec.nics, had)
     faults = [fault for fault in dict.fromkeys(faults) if fault.code not in NO_FAULTS]
     if faults:
         raise ValidationFailed(tuple(faults))

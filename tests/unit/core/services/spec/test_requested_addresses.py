@@ -12,7 +12,7 @@ from tests.worlds.api.world import SPEC
 from tests.worlds.features.api_restores import Cell
 
 RANGE = {"subnet": "10.0.4.0/24", "first": "10.0.4.100", "last": "10.0.4.200"}
-INSIDE, OUTSIDE = "10.0.4.120", "10.0.4.7"
+INSIDE, OUTSIDE, OF_NODE = "10.0.4.120", "10.0.4.7", "10.0.4.101"
 RED = {"x-novacron-tenant": "red"}
 
 
@@ -21,7 +21,7 @@ async def world():
     made = Cell()
     made.limit_requests()
     await made.fill()
-    made.join("n3", bridges=(BridgeFacts(name="br0"),))
+    made.join("n3", bridges=(BridgeFacts(name="br0"),), addresses=(OF_NODE,))
     made.red = (await made.call("POST tenants", {"name": "red"}))["id"]
     await made.call("POST networks", {"name": "lan", "bridge": "br0", **RANGE})
     return made
@@ -81,3 +81,22 @@ async def test_restore_may_only_keep_such_an_address(world, address, expected):
     order = {"name": "copy", "spec": {"nics": vm_with(address)["spec"]["nics"]}}
     login = operator_of(world, world.red) | RED
     assert await is_allowed(world, request, order, **login) is expected
+
+
+@pytest.mark.parametrize(
+    ("nic", "refused"),
+    [
+        ({"address": OF_NODE}, "address of a node"),
+        ({"virtual_ips": [OF_NODE]}, "address of a node"),
+        ({"mac": "3C-EC-EF-00-00-01"}, "manufacturer's prefix"),
+        ({"mac": "52:54:00:00:00:01"}, ""),
+    ],
+)
+async def test_nodes_address_and_a_physical_mac_are_refused(world, nic, refused):
+    order = vm_with()
+    order["spec"]["nics"] = [{"network": "lan", **nic}]
+    async with world.client() as client:
+        headers = operator_of(world, world.red) | RED
+        answer = await client.post("/api/v1/vms", json=order, headers=headers)
+
+    assert (answer.is_success, refused in answer.text) == (not refused, True), answer.text
