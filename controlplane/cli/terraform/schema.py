@@ -29,7 +29,7 @@ _RESERVED = (
     "provisioner",
 )
 # They change with updates, so a resource's state would always be out of date.
-_VOLATILE = ("revision", "updated_at", "live_change")
+_VOLATILE = ("revision", "updated_at", "live_change", "source_may_run")
 
 
 def _text(description: str) -> Shape:

@@ -41,5 +41,8 @@ def check_ledger(context: Context, now: datetime) -> Iterator[Issue]:
                 code=FindingCode.LEDGER_BEHIND,
                 name="ledger",
                 detail=f"no day has been closed since {first_open}, and history keeps growing",
-                remedy="search the leader's log for \"ledger's closing\"",
+                remedy=(
+                    "confirm a restore that awaits its review, or search the leader's log for "
+                    '"ledger\'s closing"'
+                ),
             )
