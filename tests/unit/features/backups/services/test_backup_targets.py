@@ -20,6 +20,7 @@ from shared.records.backups import (
     BackupMode,
     BackupSeries,
     BackupTarget,
+    Increment,
     Judgement,
     Verdict,
     Verification,
@@ -103,6 +104,7 @@ async def test_adoption_writes_the_index_of_all_backups() -> None:
         tenant=DEFAULT_TENANT,
         target=target,
         backups=judged(backup(1), backup(2)),
+        history=(Increment(0, 0, 86_400),),
     )
     assert "owls" not in repr(AdoptedBackupTarget(**ADOPTED)) + repr(world.state.history)
 
