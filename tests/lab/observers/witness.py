@@ -134,13 +134,16 @@ class Witness:
         """Return all observations so far; raises AssertionError when the witness has died."""
         assert self._process is not None, "the witness has not been called"
         called = self.now()
-        while self.now() < called + CHECK_LIMIT_S:
+        while True:
             assert self._process.poll() is None, "the witness died: nothing can be said"
+            # On a busy machine, reading a long record can itself take longer than the limit.
+            is_late = self.now() >= called + CHECK_LIMIT_S
             looks = list(_read(self._record))
             if looks and looks[-1].at >= called:
                 return Account(looks)
+            if is_late:
+                raise AssertionError(f"the witness has not looked for {CHECK_LIMIT_S:.0f} s")
             time.sleep(PERIOD_S)
-        raise AssertionError(f"the witness has not looked for {CHECK_LIMIT_S:.0f} s")
 
     def __enter__(self) -> Witness:
         self._process = subprocess.Popen(

@@ -5,12 +5,20 @@ from __future__ import annotations
 import subprocess
 import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from pathlib import Path
 
 import pytest
 
-from tests.lab.observers.witness import Account, Guest, Look, Witness, boots, counts_up
+from tests.lab.observers.witness import (
+    CHECK_LIMIT_S,
+    Account,
+    Guest,
+    Look,
+    Witness,
+    boots,
+    counts_up,
+)
 
 FIRST = Guest(pid=11, started=100, name="vm-a", uuid="u-a")
 SECOND = Guest(pid=12, started=200, name="vm-a", uuid="u-a")
@@ -96,6 +104,24 @@ def test_a_witness_that_died_says_nothing(tmp_path: Path) -> None:
         witness._process.wait()
         with pytest.raises(AssertionError, match="died"):
             witness.account()
+
+
+@pytest.mark.parametrize("has_looked", [False, True])
+def test_a_slow_read_is_not_taken_for_a_witness_that_hangs(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, has_looked: bool
+) -> None:
+    now, read_at = [0.0], [-1.0, 1.0 if has_looked else -1.0]
+
+    def read_slowly(_record: Path) -> list[Look]:
+        now[0] += 2 * CHECK_LIMIT_S
+        return [Look(read_at.pop(0), (), 0.05)]
+
+    with Witness(tmp_path / "looks") as witness:
+        monkeypatch.setattr(witness, "now", lambda: now[0])
+        monkeypatch.setattr("tests.lab.observers.witness._read", read_slowly)
+        with nullcontext() if has_looked else pytest.raises(AssertionError, match="not looked"):
+            witness.account()
+    assert not read_at
 
 
 @contextmanager
