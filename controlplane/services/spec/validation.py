@@ -78,7 +78,7 @@ def check_new_vm(
     if new.expiry is not None:
         check_expiry_level(state)
     requested = () if by is None else requested_address_faults(state, by, tenant, new.spec.nics)
-    if faults := (*new_vm_faults(state, tenant, new), *requested):
+    if faults := (*requested, *new_vm_faults(state, tenant, new)):
         raise refusal(faults)
     check_has_root(new.spec)
 
