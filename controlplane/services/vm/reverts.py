@@ -41,7 +41,9 @@ async def revert_and_restart(
     reasons += _check_tpm(context, principal, vm, snapshot_id)
     if UNREACHABLE not in reasons:
         reasons += await _ask_scheduler(context, principal, vm)
-        blockers = await _ask_node(context, principal, vm, snapshot_id)
+        # Amid another change, its new files would be reported as missing.
+        is_changing = any(reason.code == "disks_in_use" for reason in reasons)
+        blockers = () if is_changing else await _ask_node(context, principal, vm, snapshot_id)
         reasons += tuple(b for b in blockers if memory or b.code != MemoryUnloadable.code)
     if reasons:
         raise RevertRefused(reasons)

@@ -129,6 +129,20 @@ def test_every_reason_is_given_before_the_power_is_cut() -> None:
     run(story, nodes=2)
 
 
+def test_file_that_another_change_has_yet_to_create_is_not_called_missing(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    async def story(bench: StandbyBench) -> None:
+        await prepare(bench)
+        monkeypatch.setattr("controlplane.services.vm.reverts._ask_node", None)
+        await take_snapshot(bench.cluster.context(), ADMIN, "web-1", NewSnapshot(name="other"))
+        with pytest.raises(RevertRefused) as refused:
+            await revert(bench)
+        assert [error.code for error in refused.value.errors] == ["disks_in_use"]
+
+    run(story, nodes=1)
+
+
 def test_undecryptable_tpm_state_refuses_before_the_power_is_cut(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
