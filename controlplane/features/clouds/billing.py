@@ -202,7 +202,7 @@ class Billing:
         )
 
     def check_limit(self, cloud: Cloud, vm: Vm, others: Iterable[Vm], cause: str = "") -> None:
-        """Raise CloudLimitExceeded unless the limit has room for a VM that has no instance yet.
+        """Raise CloudLimitExceeded if a VM that has no instance yet would exceed the limit.
 
         Its message begins with ``cause``.
         """
