@@ -123,9 +123,11 @@ def stop_imported_vm(transaction: Transaction, operation: Operation) -> Operatio
 
 
 def restart_imported_vm(transaction: Transaction, operation: Operation) -> Operation:
-    """Restart the imported VM if the rollback stopped it."""
+    """Restart the imported VM if the rollback stopped it, unless that would cancel its expiry."""
     vm = _vm(transaction, operation)
-    if vm is not None and journal_of(operation).was_running and vm.spec.power is Power.STOPPED:
+    if vm is None or (vm.expiry is not None and vm.expiry.expired_at is not None):
+        return replace(operation, notes=())
+    if journal_of(operation).was_running and vm.spec.power is Power.STOPPED:
         # Have the scheduler check the VM again: its capacity may have gone to another VM.
         status = without_condition(vm.status, PLACED)
         spec = replace(vm.spec, power=Power.RUNNING)

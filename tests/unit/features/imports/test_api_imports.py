@@ -8,14 +8,18 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.transaction import Transaction
 from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.backups.commands.backup_index import Source
 from controlplane.features.backups.commands.restores import Course, RestoreAsVm
 from controlplane.features.backups.retention import surplus
+from controlplane.features.imports.commands.rollback import restart_imported_vm
 from shared.errors import StateConflict
 from shared.firmware.boot_entries import KNOWN_LOADERS
+from shared.journals.imports import Hold
 from shared.messages.source_vms import Obstacle
-from shared.model import Vm
+from shared.model import Power, Vm
+from shared.parts.expiry import Expiry
 from shared.parts.hardware import DiskBus
 from shared.parts.spec_parts import Firmware
 from shared.records.backups import BackupSeries
@@ -344,3 +348,33 @@ async def test_imports_wait_for_the_end_of_an_upgrade() -> None:
 
     for path, body in (("/imports", WEB), ("/import-sources", source)):
         assert (await world.ask_api("POST", path, body))["code"] == "upgrade_unfinished"
+
+
+@pytest.mark.parametrize("hold", list(Hold))
+async def test_view_says_whether_the_source_may_run(hold: Hold) -> None:
+    world = ImportWorld()
+    await world.start()
+    held = replace(world.vm, old_self=replace(world.vm.old_self, hold=hold))
+    world.state.put(held, world.state.revision + 1)
+
+    shown = await world.ask_api("GET", "/vms/web-shop")
+    assert shown["source_may_run"] is (hold is not Hold.NONE)
+
+
+@pytest.mark.parametrize("is_expired", [False, True])
+async def test_failed_rollback_restarts_no_vm_that_has_expired(is_expired: bool) -> None:
+    world = ImportWorld()
+    await world.start()
+    begun = await world.ask_api("POST", f"{IMPORT}/actions/back", {})
+    now, vm = world.clock.now(), world.vm
+    expiry = Expiry(until=now, expired_at=now if is_expired else None)
+    stopped = replace(vm, spec=replace(vm.spec, power=Power.STOPPED), expiry=expiry)
+    world.state.put(stopped, world.state.revision)
+    transaction = Transaction(world.state, world.ids, now)
+    operation = world.state.operations[begun["id"]].record
+
+    journal = replace(operation.saga, was_running=True)
+    restart_imported_vm(transaction, replace(operation, saga=journal))
+
+    after = transaction.vm(vm.id)
+    assert (after.spec.power is Power.STOPPED, after.expiry) == (is_expired, expiry)
