@@ -31,6 +31,7 @@ async def request_in_a_process(name: str, key: str) -> tuple[str, str]:
             output, stderr = await process.communicate(key.encode())
     except TimeoutError:
         process.kill()
+        await process.communicate()
         raise NovacronError(f"generating a key took longer than {LIMIT_S:.0f} s") from None
     if process.returncode:
         last = stderr.decode(errors="replace").strip().rpartition("\n")[2]

@@ -168,13 +168,14 @@ class FenceAgents(DeviceGroups):
                 pass_fds=descriptors,
                 start_new_session=True,
             )
+            errors = None
             try:
                 async with asyncio.timeout(limit_s):
                     _, errors = await process.communicate(given.encode())
             except TimeoutError:
                 return None
             finally:
-                if process.returncode is None:
+                if errors is None:
                     await _kill(process)
         assert process.returncode is not None, "it has closed its output and ended"
         return process.returncode, errors.decode(errors="replace")
@@ -185,7 +186,8 @@ async def _kill(process: asyncio.subprocess.Process) -> None:
     with contextlib.suppress(ProcessLookupError):
         os.killpg(process.pid, signal.SIGKILL)
     with contextlib.suppress(TimeoutError):
-        await asyncio.wait_for(process.wait(), KILLED_WITHIN_S)
+        # `wait` can return before a child has closed the pipe.
+        await asyncio.wait_for(process.communicate(), KILLED_WITHIN_S)
 
 
 def agent_input(agent: FenceAgent, device: PowerDevice, password: str, action: Action) -> str:

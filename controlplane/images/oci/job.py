@@ -92,7 +92,7 @@ async def convert(
     except BaseException:
         with contextlib.suppress(ProcessLookupError):
             os.killpg(process.pid, signal.SIGKILL)
-        await process.wait()
+        await process.communicate()
         raise
     if process.returncode:
         log.error("the converter failed: %s", complaints[-2000:].decode(errors="replace"))

@@ -187,13 +187,23 @@ async def test_power_returns_from_the_strip_to_the_controller(
     assert all('action="on"' in text for text in given(tmp_path))
 
 
-async def test_an_agent_that_hangs_is_ended_with_its_children(tmp_path: Path) -> None:
+@pytest.mark.parametrize("then", ["wait", "exit 0"])
+async def test_an_agent_that_hangs_is_ended_with_its_children(tmp_path: Path, then) -> None:
     install_agent(tmp_path)
-    answer(tmp_path, "10.0.0.11", f"sleep 60 & echo $! > {tmp_path}/child; wait")
+    answer(tmp_path, "10.0.0.11", f"sleep 60 & echo $! > {tmp_path}/child; {then}")
     agents = FenceAgents(RING, f"{tmp_path}:/usr/bin:/bin", deadline_s=0.5)
     with pytest.raises(PowerFailed, match=r"no response within 0\.5 s"):
         await agents.off(heard_node(IPMI))
     await until_gone(int((tmp_path / "child").read_text()))
+
+
+async def test_the_pipe_of_a_killed_agent_is_read_to_its_end(tmp_path: Path) -> None:
+    install_agent(tmp_path)
+    answer(tmp_path, "10.0.0.11", f"setsid sh -c 'sleep 0.8; touch {tmp_path}/closed' & wait")
+    agents = FenceAgents(RING, f"{tmp_path}:/usr/bin:/bin", deadline_s=0.5)
+    with pytest.raises(PowerFailed):
+        await agents.off(heard_node(IPMI))
+    assert (tmp_path / "closed").exists()
 
 
 async def test_an_agent_is_ended_with_the_call(agents: FenceAgents, tmp_path: Path) -> None:
