@@ -12,7 +12,7 @@ from .errors import ApiError, ClientError, RateLimited, Unreachable, Untrusted
 from .replicas import ConnectionLost
 from .route_facts import UNREPEATABLE
 
-# Enough to bridge one election (5 s) before a person sees an error.
+# Their delays add up to between 5 and 10 s, which bridges one election (5 s).
 ATTEMPTS = 6
 FIRST_DELAY_S = 0.4
 DELAY_MAX_S = 4.0
@@ -42,7 +42,7 @@ def delays(rng: random.Random) -> Iterator[float]:
     """Yield the delay after each failure in a row; random, so that clients do not retry at once."""
     bound_s = FIRST_DELAY_S
     while True:
-        yield rng.uniform(0, bound_s)
+        yield rng.uniform(bound_s / 2, bound_s)
         bound_s = min(2 * bound_s, DELAY_MAX_S)
 
 

@@ -48,6 +48,7 @@ def test_a_drain_goes_on_without_its_terminal_and_its_leader(cell: MigrationCell
         since = witness.now()
         said = _interrupted_drain(cell, FIRST)
         cell.trial.killed_and_back(REPLICA)
+        cell.trial.leader()  # a replica can take longer to start than a command retries
         operation = _named(WAIT_AGAIN, said)
         assert operation in novacron(cell, "op", "wait", operation)
         assert cell.trial.api.operation(operation).state == "succeeded"

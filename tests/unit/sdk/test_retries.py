@@ -2,19 +2,26 @@
 
 from __future__ import annotations
 
+import itertools
+import random
 import re
 
 import pytest
 
 import sdk
 from sdk import Client
-from sdk.retries import ATTEMPTS, is_repeatable
+from sdk.retries import ATTEMPTS, delays, is_repeatable
 from tests.reference.client_routes import CLIENT_ROUTES
 from tests.reference.sdk_methods import SAFE_TO_REPEAT
 from tests.worlds.cli.fake_api import FakeApi, Reply, problem
 
 CUT = Reply(b"", cut=True)
 NO_LEADER = problem(503, "no_leader", retryable=True)
+
+
+def test_the_attempts_always_outlast_an_election() -> None:
+    for seed in range(100):
+        assert 5 <= sum(itertools.islice(delays(random.Random(seed)), ATTEMPTS - 1)) <= 10
 
 
 def test_a_write_is_repeatable_only_if_its_route_checks_keys() -> None:
