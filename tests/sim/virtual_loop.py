@@ -144,6 +144,11 @@ class VirtualLoop(asyncio.BaseEventLoop):
             owner.steps_left = steps
             self._watched += 1
 
+    def stop_counting_steps(self, owner: Owner) -> None:
+        if owner.steps_left is not None:
+            owner.steps_left = None
+            self._watched -= 1
+
     def call_soon(
         self,
         callback: Callable[[Unpack[Arguments]], object],
@@ -253,8 +258,7 @@ class VirtualLoop(asyncio.BaseEventLoop):
         if owner.steps_left is not None:
             owner.steps_left -= 1
             if owner.steps_left < 0:
-                owner.steps_left = None
-                self._watched -= 1
+                self.stop_counting_steps(owner)
                 owner.out_of_steps()
         return False
 

@@ -81,6 +81,14 @@ class Process:
         loop.count_steps(self, steps)
         await self._death()
 
+    def recover(self) -> None:
+        """Resume, and call off a death that ``alive_until`` or ``alive_for`` has arranged."""
+        self.die_in = None
+        loop = asyncio.get_running_loop()
+        if isinstance(loop, VirtualLoop):
+            loop.stop_counting_steps(self)
+        self.resume()
+
     def out_of_steps(self) -> None:
         self.kill()
 

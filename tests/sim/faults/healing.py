@@ -15,7 +15,7 @@ def heal(cluster: SimCluster) -> None:
     for replica in cluster.replicas.values():
         replica.slow_disk_s = None
         if replica.process is not None:
-            replica.process.resume()
+            replica.process.recover()
         start_replica(replica)
     for node in cluster.nodes.values():
         node.slow_log_s = None
@@ -25,5 +25,5 @@ def heal(cluster: SimCluster) -> None:
             node.boot()
         node.libvirtd.recover()
         if node.process is not None:
-            node.process.resume()
+            node.process.recover()
         start_agent(node)

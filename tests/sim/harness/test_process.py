@@ -172,3 +172,23 @@ def test_a_process_can_die_at_any_await(steps: int) -> None:
         return counted
 
     assert run_virtual(main(), adopt_by_context) == steps
+
+
+@pytest.mark.parametrize("arrange", [Process.alive_for, Process.alive_until])
+def test_a_process_that_has_recovered_does_not_die_later(arrange) -> None:
+    async def main() -> bool:
+        process = Process("host", "host.1")
+
+        async def work() -> None:
+            for _ in range(10):
+                process.check()
+                await asyncio.sleep(0)
+
+        with pytest.raises(TimeoutError):
+            await asyncio.wait_for(arrange(process, 3), 1)
+        process.recover()
+        process.spawn(work(), "work")
+        await process.gone()
+        return process.alive
+
+    assert run_virtual(main(), adopt_by_context)
