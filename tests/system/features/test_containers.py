@@ -20,11 +20,14 @@ from tests.lab.link import wait_until
 from tests.lab.nodes import POOLS
 from tests.lab.novacron import Novacron
 from tests.lab.scenarios.backup_cell import BackupCell, succeeded
+from tests.lab.scenarios.migration_cell import Spoilt
 from tests.worlds.core.container_images import Layout, busybox_layer, entry
 
 pytestmark = pytest.mark.lab
 
 ADDRESS = f"{GUEST_SUBNET}.50"
+# Emulation spoils a guest in some migrations: see PULSE_S in `migration_cell.py`.
+TRIES_MAX = 3
 # Answers with its version, two variables, and the number of starts that its mount has seen.
 WEB = """
 trap 'echo stopping; exit 0' USR1
@@ -62,7 +65,10 @@ class Cell(BackupCell):
     def update(self, **patch):
         self.api.client.patch(path_of("vms", "shop"), patch)
         succeeded(self.send("vms", "shop", "actions", "shutdown"))
-        assert self.api.vm("shop").status.program.last_lines == ("stopping",)
+        program = self.api.vm("shop").status.program
+        if not program.end:
+            raise Spoilt(f"its init did not shut down: {self.novacron('vm', 'logs', 'shop')}")
+        assert program.last_lines == ("stopping",)
         succeeded(self.send("vms", "shop", "actions", "start"))
 
     def remove(self, name):
@@ -131,13 +137,33 @@ def pages_during(work):
     return set(answers)
 
 
+def pages_during_migration(cell):
+    pages = pages_during(lambda: succeeded(cell.send("vms", "shop", "actions", "migrate")))
+    try:
+        page()
+    except OSError as error:
+        raise Spoilt(f"{error!r}: {cell.novacron('vm', 'logs', 'shop')}") from None
+    return pages
+
+
 def test_web_server_is_migrated_updated_rolled_back_and_restored_with_its_data(cell):
+    spoilt = []
+    for _ in range(TRIES_MAX):
+        try:
+            return life_of_a_web_server(cell)
+        except Spoilt as fault:
+            print(f"\nQEMU spoilt the guest ({fault}): once more")
+            spoilt.append(fault)
+            cell.remove("shop")
+    raise AssertionError(f"the guest failed after a migration in every try: {spoilt}")
+
+
+def life_of_a_web_server(cell):
     data, mounts = {"name": "data", "size_gib": 1}, [{"disk": "data", "path": "/data"}]
     nics = [{"network": "office"}]
     succeeded(cell.run("shop", "web", [data], nics, mounts=mounts, env={"TOKEN": "t1"}))
     assert first_page() == "v1 t1 old v1 1"
-    migrate = lambda: succeeded(cell.send("vms", "shop", "actions", "migrate"))  # noqa: E731
-    assert pages_during(migrate) == {"v1 t1 old v1 1"}
+    assert pages_during_migration(cell) == {"v1 t1 old v1 1"}
     succeeded(cell.send("vms", "shop", "actions", "pause"))
     time.sleep(5)  # What the guest's clock misses.
     succeeded(cell.send("vms", "shop", "actions", "resume"))
@@ -147,7 +173,7 @@ def test_web_server_is_migrated_updated_rolled_back_and_restored_with_its_data(c
 
     cell.update(next_image="web-2", spec={"container": {"env": {"TOKEN": "t2"}}})
     assert first_page() == "v2 t2 - v1 2"
-    assert pages_during(migrate) == {"v2 t2 - v1 2"}
+    assert pages_during_migration(cell) == {"v2 t2 - v1 2"}
     second = cell.back_up("shop")
     cell.update(next_image="web")
     assert first_page() == "v1 t2 old v1 3"
