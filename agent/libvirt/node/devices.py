@@ -1,8 +1,9 @@
 """Chooses the PCI and USB devices that a guest gets, and counts those that guests can have.
 
 The domains' definitions record which device is assigned to which guest. NovaCron redefines a domain
-before each start, so a stopped domain's devices are free for others. A USB device's "address" here
-is its selector in the configuration. Every function blocks and runs in a thread of the driver.
+before each start, so a stopped domain's devices are free for others. Disk controllers are not: they
+hold its data. A USB device's "address" here is its selector in the configuration. Every function
+blocks and runs in a thread of the driver.
 """
 
 from __future__ import annotations
@@ -10,7 +11,7 @@ from __future__ import annotations
 import itertools
 import threading
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from typing import TYPE_CHECKING
 
@@ -26,7 +27,7 @@ from agent.libvirt.removed import DOMAIN, unless_removed
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.xml.domain import parse_xml
 from agent.libvirt.xml.domain_ties import pci_address
-from agent.pci_devices import find_faults
+from agent.pci_devices import disk_controllers, find_faults
 from shared.errors import HypervisorError
 from shared.parts.inventory import DeviceFacts
 from shared.parts.spec_parts import DEVICE
@@ -118,6 +119,16 @@ class NodeDevices:
         wanted: Counter[str] = Counter()
         for device in definition.spec.devices:
             wanted[device.name] += device.amount // DEVICE
+        disks = disk_controllers(self._settings.pci_dir)
+        taken = {
+            **{
+                address: _is_kept(holder)
+                for address, holder in holders.stopped.items()
+                if address in disks - holders.own
+            },
+            **{address: _is_held(holder) for address, holder in holders.running.items()},
+            **faults,
+        }
         chosen: list[str] = []
         for name, count in wanted.items():
             addresses = self._addresses.get(name)
@@ -126,18 +137,20 @@ class NodeDevices:
                     f"this node has no devices {name!r}: add them to its agent's configuration "
                     f"([devices.{name}])"
                 )
-            free = [each for each in addresses if each not in faults.keys() | holders.running]
-            if len(free) < count:
-                lacks = "; ".join(
-                    f"{each}: {faults.get(each) or _is_held(holders.running[each])}"
-                    for each in addresses
-                    if each not in free
+            own = [address for address in addresses if address in disks & holders.own][:count]
+            if lacks := _reasons(own, taken):
+                raise HypervisorError(
+                    f"the VM's data is on a device {name} that is not free ({lacks}): free it, or "
+                    "start the VM once without that device to give the data up"
                 )
+            free = [address for address in addresses if address not in taken]
+            if len(free) < count:
+                lacks = _reasons(addresses, taken)
                 raise HypervisorError(
                     f"the VM needs {count} of device {name}, and this node has {len(free)} free"
                     f"{f' ({lacks})' if lacks else ''}"
                 )
-            free.sort(key=lambda address: self._rank(address, holders))
+            free.sort(key=lambda address: (address not in own, self._rank(address, holders)))
             chosen += free[:count]
         return tuple(chosen)
 
@@ -189,6 +202,17 @@ def _addresses(domain: libvirt.virDomain, usb: UsbScan | None) -> set[str]:
 def pci_addresses(root: etree._Element) -> set[str]:
     """Return the addresses of a domain's PCI devices on its node, as sysfs writes them."""
     return {pci_address(address) for path in _ADDRESSES for address in root.iterfind(path)}
+
+
+def _reasons(addresses: Iterable[str], taken: Mapping[str, str]) -> str:
+    return "; ".join(f"{address}: {taken[address]}" for address in addresses if address in taken)
+
+
+def _is_kept(name: str) -> str:
+    return (
+        f"it has the data of the stopped domain {name!r}: delete that, or start it once without "
+        "the device"
+    )
 
 
 def _is_held(name: str) -> str:

@@ -119,6 +119,45 @@ def test_a_stopped_guests_devices_are_free_but_not_those_of_one_about_to_start(n
     assert set(node.define(VMS[2], two)) == set(stopped)
 
 
+def stopped_with_disks(root: Path, **addresses: tuple[str, ...]) -> Node:
+    """Return a node whose devices are NVMe disks, and whose stopped domains name some of them."""
+    node = Node(root)
+    for address in GPUS:
+        (root / "devices" / address / "class").write_text("0x010802\n")
+    for name, own in addresses.items():
+        node.connection.domains[name] = Domain(node.connection, name, own)
+    return node
+
+
+@pytest.mark.parametrize(
+    ("own", "others", "runs", "count", "outcome"),
+    [
+        ((), GPUS[:2], False, 1, GPUS[2:]),
+        ((), GPUS[:2], False, 2, "has the data of the stopped domain 'other'"),
+        (GPUS[2:], (), False, 1, GPUS[2:]),
+        (GPUS[2:], GPUS[:1], False, 2, (GPUS[2], GPUS[1])),
+        (GPUS[2:], GPUS[2:], False, 1, GPUS[2:]),
+        (GPUS[2:], GPUS[2:], True, 1, "data is on a device gpu that is not free"),
+        (GPUS[2:], GPUS[2:], True, 2, "data is on a device gpu that is not free"),
+    ],
+)
+def test_a_disk_controller_stays_with_its_vm(tmp_path, own, others, runs, count, outcome) -> None:
+    node = stopped_with_disks(tmp_path, **{VMS[0]: own, "other": others})
+    node.connection.domains["other"].active = runs
+    wanted = DeviceSpec(name="gpu", amount=1000 * count)
+    if isinstance(outcome, str):
+        with pytest.raises(HypervisorError, match=outcome):
+            node.define(VMS[0], wanted)
+    else:
+        assert node.define(VMS[0], wanted) == outcome
+
+
+def test_a_vm_that_starts_without_its_disk_controller_gives_it_up(tmp_path: Path) -> None:
+    node = stopped_with_disks(tmp_path, **{VMS[0]: GPUS})
+    node.define(VMS[0])
+    assert node.define(VMS[1], DeviceSpec(name="gpu")) == GPUS[:1]
+
+
 def test_device_of_a_running_foreign_domain_is_not_free(node: Node) -> None:
     assert node.facts() == (DeviceFacts(name="gpu", count=3),)
     node.connection.domains["theirs"] = Domain(node.connection, "theirs", GPUS[:1])
