@@ -137,11 +137,12 @@ class NodeDevices:
                     f"this node has no devices {name!r}: add them to its agent's configuration "
                     f"([devices.{name}])"
                 )
-            own = [address for address in addresses if address in disks & holders.own][:count]
+            # The class of a device that has failed is unknown, so the others of its name tell.
+            own = [] if disks.isdisjoint(addresses) else [a for a in addresses if a in holders.own]
             if lacks := _reasons(own, taken):
                 raise HypervisorError(
-                    f"the VM's data is on a device {name} that is not free ({lacks}): free it, or "
-                    "start the VM once without that device to give the data up"
+                    f"the VM's data is on a device {name} that is not available ({lacks}). To give "
+                    f"the data up, remove that address from [devices.{name}] on this node"
                 )
             free = [address for address in addresses if address not in taken]
             if len(free) < count:
@@ -209,10 +210,7 @@ def _reasons(addresses: Iterable[str], taken: Mapping[str, str]) -> str:
 
 
 def _is_kept(name: str) -> str:
-    return (
-        f"it has the data of the stopped domain {name!r}: delete that, or start it once without "
-        "the device"
-    )
+    return f"it has the data of the stopped domain {name!r}, until that is deleted or migrated"
 
 
 def _is_held(name: str) -> str:

@@ -137,8 +137,8 @@ def stopped_with_disks(root: Path, **addresses: tuple[str, ...]) -> Node:
         (GPUS[2:], (), False, 1, GPUS[2:]),
         (GPUS[2:], GPUS[:1], False, 2, (GPUS[2], GPUS[1])),
         (GPUS[2:], GPUS[2:], False, 1, GPUS[2:]),
-        (GPUS[2:], GPUS[2:], True, 1, "data is on a device gpu that is not free"),
-        (GPUS[2:], GPUS[2:], True, 2, "data is on a device gpu that is not free"),
+        (GPUS[2:], GPUS[2:], True, 1, "data is on a device gpu that is not available"),
+        (GPUS[2:], GPUS[2:], True, 2, "data is on a device gpu that is not available"),
     ],
 )
 def test_a_disk_controller_stays_with_its_vm(tmp_path, own, others, runs, count, outcome) -> None:
@@ -152,10 +152,16 @@ def test_a_disk_controller_stays_with_its_vm(tmp_path, own, others, runs, count,
         assert node.define(VMS[0], wanted) == outcome
 
 
-def test_a_vm_that_starts_without_its_disk_controller_gives_it_up(tmp_path: Path) -> None:
-    node = stopped_with_disks(tmp_path, **{VMS[0]: GPUS})
-    node.define(VMS[0])
-    assert node.define(VMS[1], DeviceSpec(name="gpu")) == GPUS[:1]
+def test_a_failed_disk_is_not_silently_replaced(tmp_path: Path) -> None:
+    node = stopped_with_disks(tmp_path, **{VMS[0]: GPUS[:1]})
+    (tmp_path / "devices" / GPUS[0]).rename(tmp_path / "failed")
+    with pytest.raises(HypervisorError, match=r"no such PCI device.*remove that address"):
+        node.define(VMS[0], DeviceSpec(name="gpu"))
+
+    node.devices = NodeDevices(
+        LibvirtSettings(devices={"gpu": GPUS[1:]}, pci_dir=tmp_path / "devices")
+    )
+    assert node.define(VMS[0], DeviceSpec(name="gpu")) == GPUS[1:2]
 
 
 def test_device_of_a_running_foreign_domain_is_not_free(node: Node) -> None:
