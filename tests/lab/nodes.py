@@ -62,6 +62,7 @@ POOLS = {
 DEFINITIONS = Path("/etc/libvirt/qemu")
 # What `LabPlan.volatile_disks` concerns. Console logs stay, since they are the tests' evidence.
 VOLATILE = (Path(POOLS["default"]), Path(POOLS["novacron-images"]), NODE_STATE_DIR, DEFINITIONS)
+QEMU_WRAPPER = Path(__file__).parent / "guests" / "qemu_wrapper"
 FILES_CONFIG = Path("/etc/novacron-files.toml")
 FILES_UNIT_OFF = "files-unit-off"
 # While this file exists, a node boots without its shared pool.
@@ -122,6 +123,11 @@ mount --bind {runtime} {dir}/var-lib{runtime_in_var_lib}
 {artefacts}
 [ -e {dir}/{pool_away} ] || mount {shared_pool} {shared_pool_in_node}
 mount --bind {run} /run
+# QEMU finds its modules and firmware relative to its own path.
+install -D /dev/null /run/real-qemu/bin/qemu-system-x86_64
+ln -s /usr/lib /usr/share /run/real-qemu
+mount --bind /usr/bin/qemu-system-x86_64 /run/real-qemu/bin/qemu-system-x86_64
+mount --bind {qemu_wrapper} /usr/bin/qemu-system-x86_64
 # libvirt does not know that the shared pool is shared. Unless all nodes state the same boot time,
 # the source of a migration gives the guest's files back to root, which it would not do on NFS.
 echo '[2] [00000] [~~  ] [reboot ] [~ ] [- ] [0.0.0.0 ] [2020-01-01T00:00:00,000000+00:00]' |
@@ -381,6 +387,7 @@ class LightNode(Struct, frozen=True, kw_only=True):
             shared_pool=shared_pool,
             shared_pool_in_node=self.inside(POOLS["shared"]),
             run=self.directory / "run",
+            qemu_wrapper=QEMU_WRAPPER,
             ready=READY_FILE,
         )
 

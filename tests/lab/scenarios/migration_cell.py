@@ -44,9 +44,9 @@ from tests.lab.observers.witness import Witness
 from tests.lab.scenarios.trial import MEMORY_MIB, Trial
 from tests.lab.story import NewVm
 
-# QEMU 7.2 loses writes of an emulated guest while it moves: the more a guest does, the likelier it
-# is that its kernel finds its own memory wrong on arrival. Twenty pulses a second cost one guest of
-# ten; this many are still enough to see two guests that run together for a moment.
+# Where `guests/qemu_wrapper` cannot prevent it, QEMU 7.2 loses writes of an emulated guest while it
+# migrates, the more so the more it does. Twenty pulses a second then cost one guest of ten; this
+# many are still enough to see two guests that run together for a moment.
 PULSE_S = 0.1
 # Without the kernel's own messages no pulse is torn but by a move.
 CMDLINE = f"{QUICK_BOOT} loglevel=1 nova.pulse="

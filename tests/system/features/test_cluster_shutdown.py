@@ -39,6 +39,7 @@ def test_guests_shut_down_in_order_and_return_after_a_power_cut(tmp_path: Path) 
             for node in lab.nodes:
                 lab.pull_plug(node.name)
             trial.killed_and_back(trial.leader())
+            trial.leader()
             for node in lab.nodes:
                 lab.plug_in(node.name)
             lab.wait_for_nodes()

@@ -209,6 +209,8 @@ def test_drain_takes_a_talking_guest_to_another_node(scene: Scene) -> None:
         cell.api.uncordon("n2")
         if not cell.revive_if_spoilt(MOVER):
             break
+    else:
+        raise AssertionError("QEMU spoilt the guest in every try")
 
     heard = scene.mover.since(mark)
     print(f"\ndrain: {heard}")

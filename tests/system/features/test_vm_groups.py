@@ -104,8 +104,7 @@ def test_members_migrate_during_an_update(cluster: WebCluster) -> None:
             source, boot = node_of(cluster.vm(name)), cluster.boot_id(name)
             cluster.act(name, "migrate")
             assert node_of(cluster.vm(name)) != source
-            if cluster.revive_if_spoilt(name) or cluster.boot_id(name) != boot:
-                pytest.skip("the emulated guest has crashed as it migrated")
+            assert cluster.boot_id(name) == boot
         cluster.run("vm-group set web --settle 1s")
         assert new["vm"] in ids(cluster.wait_for_version("after", ready_min=2))
     assert answers.keys() == {"before", "after"}
