@@ -52,7 +52,7 @@ def lasting_obstacles(records: Records, vm: Vm) -> list[str]:
         (vm.member, "it is a member of a VM group: create the group there"),
         (vm.cloud, "it is at a cloud"),
         (vm.disks.keys, "it is encrypted, and its key stays here: restore a backup of it there"),
-        (vm.spec.devices, "it has a passthrough device: remove that first"),
+        (vm.spec.devices, "it has a passthrough device: restore a backup of it there"),
         (vm.temporary, "an operation has created it, and will delete it"),
         (is_job(vm), "it is a job, which expires when its guest shuts down"),
         (not is_direct, "its node cannot copy directly: enable novacron-files.socket there"),
