@@ -41,12 +41,12 @@ class Reservations(Records, Protocol):
 
 
 def is_closed_to(records: Reservations, tenant: str, network: Network, address: str) -> bool:
-    """Return whether a node has an address on a bridge, so that a file server may trust it.
+    """Return whether a tenant must not request a node's address, which a file server may trust."""
+    return tenant != DEFAULT_TENANT and is_used_by_node(records, network, address)
 
-    Only requested addresses are tested, since that reads all nodes. ``default`` is trusted.
-    """
-    is_bridged = network.ovn is None and not network.nat
-    return is_bridged and tenant != DEFAULT_TENANT and records.is_node_address(address)
+
+def is_used_by_node(records: Reservations, network: Network, address: str) -> bool:
+    return network.ovn is None and not network.nat and records.is_node_address(address)
 
 
 def tenant_name(records: Records, tenant_id: str) -> str:

@@ -13,6 +13,7 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
+from controlplane.state.node_addresses import NodeAddresses
 from controlplane.state.record_history import RecordHistory
 from controlplane.state.record_kinds import IDENTITY, LISTED, NAMED, OTHERS, RESOURCES
 from controlplane.state.unrecorded_index import UnrecordedIndex
@@ -162,6 +163,7 @@ class ClusterState:
         self._vms_of: dict[str, dict[str, None]] = {}
         self._vm_index = VmIndex()
         self.unrecorded = UnrecordedIndex()
+        self._node_addresses = NodeAddresses()
         self._ovn_networks: set[str] = set()
         self._outside_networks: dict[str, Network] = {}
         self._unready_images: set[str] = set()
@@ -221,8 +223,7 @@ class ClusterState:
         return self._outside_networks.values()
 
     def is_node_address(self, address: str) -> bool:
-        inventories = (node.record.inventory for node in self.nodes.values())
-        return any(address in inventory.addresses for inventory in inventories if inventory)
+        return address in self._node_addresses
 
     def vm_ids_in_group(self, tenant: str, name: str) -> Collection[str]:
         """Return the VMs that have a NIC with a security group, in no order."""
@@ -509,6 +510,7 @@ class ClusterState:
             self._note_unrecorded_nics(before, after)
         elif isinstance(node := after or before, Node):
             self.unrecorded.note(node.id, node if after else None)
+            self._node_addresses.note(before, after)
         for observer in self._observers:
             observer(before, after)
 

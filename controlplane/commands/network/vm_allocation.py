@@ -21,12 +21,13 @@ from controlplane.commands.reservations import (
     address_holders,
     holder_name,
     is_closed_to,
+    is_used_by_node,
     reserved_by,
 )
 from controlplane.commands.restored import is_recovering
 from controlplane.commands.shared_objects import usable
 from controlplane.commands.upgrade import REVIEW_LEVEL, has_level
-from shared.errors import FieldError
+from shared.errors import FieldError, ValidationFailed
 from shared.model import DEFAULT_TENANT, DiskSpec, NicSpec, VmSpec
 from shared.parts.attachments import DiskOrigin, NatFacts, Port, bare_address
 from shared.parts.ovn import OVN_NICS_MAX, OvnPort
@@ -245,6 +246,14 @@ def unknown_network(name: str, pointer: str) -> FieldError:
     return FieldError(pointer, "not_found", message)
 
 
+def check_overlays_exist(library: Library, network_ids: Sequence[str], pointer: str) -> None:
+    """Raise ValidationFailed if a network is gone for which a request was validated."""
+    for network_id in network_ids:
+        if library.find(Network, network_id) is None:
+            fault = FieldError(pointer, "not_found", f"{network_id} has just been deleted")
+            raise ValidationFailed((fault,))
+
+
 def nat_of(network: Network) -> NatFacts | None:
     """Return what a node needs to make a network of its own; None for any other network."""
     if not network.nat:
@@ -312,6 +321,8 @@ def free_address(
         if mine or library.vm_id_by_address(network.key, candidate) is not None:
             continue
         if library.vms_with_virtual_ip(network.key, candidate):
+            continue
+        if is_used_by_node(library, network, candidate):
             continue
         is_held = _is_for_routers(library, network, candidate)
         if not is_held and not address_holders(library, network, candidate):

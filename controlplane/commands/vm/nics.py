@@ -21,6 +21,7 @@ from controlplane.commands.network.routing import check_floating_ip_kept, with_d
 from controlplane.commands.network.virtual_ips import refusal_of, virtual_ip_faults, with_ports
 from controlplane.commands.network.vm_allocation import (
     Library,
+    check_overlays_exist,
     free_mac,
     port_of,
     too_many_ovn_nics,
@@ -56,15 +57,18 @@ NIC_SETTINGS = "a NIC's link state, rate limit or virtual IPs"
 class AddNic(Struct, frozen=True, kw_only=True, tag="add_nic"):
     """Gives a VM a NIC after its others, and returns the VM's id.
 
+    ``overlays`` are as in ``CreateVm``.
     Raises NotFound, UpgradeUnfinished, ValidationFailed, StateConflict.
     """
 
     vm_id: str
     nic: NicSpec
     by: Author
+    overlays: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> str:
         vm = _changeable(transaction, self.vm_id)
+        check_overlays_exist(transaction, self.overlays, "/network")
         if self.nic.groups:
             require_level(transaction, TOPOLOGY_LEVEL, SECURITY_GROUPS)
         # Not the MAC of its position: the guest may have settings for a removed NIC with that one.

@@ -30,7 +30,7 @@ from controlplane.commands.member_health import after_power_request, after_start
 from controlplane.commands.memory.resuming import with_resume
 from controlplane.commands.network.nic_groups import with_default_group
 from controlplane.commands.network.virtual_ips import refusal_of
-from controlplane.commands.network.vm_allocation import parts_of
+from controlplane.commands.network.vm_allocation import check_overlays_exist, parts_of
 from controlplane.commands.operations import (
     CREATE,
     DELETE,
@@ -110,7 +110,8 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
 
     ``seed`` is the encrypted data for cloud-init in the guest; None for none. The spec was derived
     from ``flavor`` and ``template``, given by their ids: neither ever changes, so an existing one
-    still applies. ``nic_places`` are those of the VM whose disks and NICs it gets.
+    still applies. ``nic_places`` are those of the VM whose disks and NICs it gets. Its NICs'
+    addresses were validated for the networks with the ids ``overlays``.
     """
 
     name: str
@@ -124,6 +125,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
     template: str | None = None
     nic_places: NicPlaces = NicPlaces()
     expiry: ExpiryOrder | None = None
+    overlays: tuple[str, ...] = ()
 
     def decide(self, transaction: Transaction) -> str:
         since, vm = transaction.savepoint(), self.make(transaction)
@@ -151,6 +153,7 @@ class CreateVm(Struct, frozen=True, kw_only=True, tag="create_vm"):
             check_expiry_level(transaction)
         flavor = _still_there(transaction, Flavor, self.flavor, "/flavor")
         _still_there(transaction, Template, self.template, "/template")
+        check_overlays_exist(transaction, self.overlays, "/spec/nics")
         vm_id = transaction.new_id("vm")
         parts = parts_of(transaction, self.tenant, vm_id, self.spec)
         if parts.faults:

@@ -11,7 +11,7 @@ import ipaddress
 from collections.abc import Iterator, Sequence
 
 from controlplane.commands.network.routing import is_in_range
-from controlplane.commands.shared_objects import usable
+from controlplane.commands.shared_objects import Records, usable
 from controlplane.services.context import Permission, Principal
 from controlplane.state.cluster_state import ClusterState
 from shared.errors import FieldError
@@ -43,13 +43,20 @@ def nic_address_faults(
     pointer: str = "",
     had: Sequence[Port] = (),
 ) -> Iterator[FieldError]:
+    if Permission.NODES_WRITE not in principal.permissions:
+        yield from restricted_addresses(state, tenant, nic, pointer, had)
+
+
+def restricted_addresses(
+    records: Records, tenant: str, nic: NicSpec, pointer: str = "", had: Sequence[Port] = ()
+) -> Iterator[FieldError]:
     """Yield a fault for each address of a NIC that only a cluster-wide operator may request.
 
     As with trunks, the tenant ``default`` is trusted. The allocation reports invalid addresses.
     """
-    if tenant == DEFAULT_TENANT or Permission.NODES_WRITE in principal.permissions:
+    if tenant == DEFAULT_TENANT:
         return
-    network = usable(state, Network, nic.network, tenant)
+    network = usable(records, Network, nic.network, tenant)
     if network is not None and (network.ovn is not None or network.nat):
         return
     key = nic.network if network is None else network.key
@@ -64,6 +71,16 @@ def nic_address_faults(
             f"to {network.last}, {_ASK}"
         )
         yield FieldError(f"{pointer}/address", "not_allowed", message)
+
+
+def trusted_overlays(state: ClusterState, tenant: str, nics: Sequence[NicSpec]) -> tuple[str, ...]:
+    """Return the ids of the overlay networks in which NICs may have any address that they request.
+
+    If one is deleted before the request is committed, its name may mean a bridge.
+    """
+    asking = (nic for nic in nics if nic.mac or nic.address)
+    networks = (usable(state, Network, nic.network, tenant) for nic in asking)
+    return tuple(network.id for network in networks if network is not None and network.ovn)
 
 
 def _is_outside(network: Network, text: str, own: Sequence[Port]) -> bool:

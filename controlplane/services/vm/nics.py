@@ -20,7 +20,7 @@ from controlplane.services.schemas.plan_views import PlanView
 from controlplane.services.schemas.views import VmView
 from controlplane.services.scope import find_vm, needs
 from controlplane.services.spec.growth import limit_faults, new_objections
-from controlplane.services.spec.requested_addresses import nic_address_faults
+from controlplane.services.spec.requested_addresses import nic_address_faults, trusted_overlays
 from controlplane.services.spec.validation import network_faults
 from controlplane.services.vm import vms
 from controlplane.state.cluster_state import ClusterState
@@ -94,7 +94,8 @@ async def add_nic(context: Context, principal: Principal, reference: str, nic: N
         faults += limit_faults(context, principal, unlimited, changed, "/mbit_per_s")
     if faults:
         raise refusal_of(faults)
-    command = AddNic(vm_id=vm.id, nic=nic, by=principal.author)
+    overlays = trusted_overlays(context.state, vm.tenant, (nic,))
+    command = AddNic(vm_id=vm.id, nic=nic, by=principal.author, overlays=overlays)
     return vms.changed(context, await context.execute(command), vm)
 
 

@@ -38,6 +38,7 @@ from controlplane.services.scope import (
 from controlplane.services.selection import carries
 from controlplane.services.spec.cloud_init import encrypted_seed
 from controlplane.services.spec.growth import check_growth
+from controlplane.services.spec.requested_addresses import trusted_overlays
 from controlplane.services.spec.validation import check_new_vm
 from controlplane.services.spec.vm_changes import change_command, check_change
 from controlplane.services.vm.view_cache import rows_of, view_of, views_of
@@ -162,6 +163,7 @@ async def create_vm(context: Context, principal: Principal, new: NewVm) -> Opera
         template=None if new.template is None else new.template.id,
         expiry=new.expiry,
         seed=encrypted_seed(context, principal, new),
+        overlays=trusted_overlays(context.state, principal.scope.tenant, new.spec.nics),
     )
     return await start_operation(context, command)
 

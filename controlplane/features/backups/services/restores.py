@@ -59,7 +59,10 @@ from controlplane.services.spec.label_selection import (
     traffic_notes,
 )
 from controlplane.services.spec.replaced_nics import with_inherited_groups, with_links
-from controlplane.services.spec.requested_addresses import requested_address_faults
+from controlplane.services.spec.requested_addresses import (
+    requested_address_faults,
+    trusted_overlays,
+)
 from controlplane.services.spec.validation import name_faults, new_vm_faults, pool_faults
 from controlplane.services.spec.vm_copies import (
     NO_FAULTS,
@@ -229,6 +232,7 @@ def _as_vm(
         seed=seed,
         flavor=None if new.flavor is None else new.flavor.id,
         nic_places=found.archived.nic_places if _keeps_nics(order) else NicPlaces(),
+        overlays=trusted_overlays(state, found.series.tenant, new.spec.nics),
     )
     notes = new_vm_notes(new.spec, has_state=found.tpm is not None)
     notes += traffic_notes(state, found.series.tenant, new.labels)

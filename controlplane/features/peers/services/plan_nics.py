@@ -18,6 +18,7 @@ from controlplane.commands.shared_objects import usable
 from controlplane.features.peers import wire
 from controlplane.features.peers.rules import rules_digest
 from controlplane.services.schemas.plan_views import ReasonView
+from controlplane.services.spec.requested_addresses import restricted_addresses
 from shared.derived.vm_properties import addresses_of, is_deleted, ports_of
 from shared.errors import FieldError
 from shared.model import NicSpec, Vm
@@ -27,6 +28,9 @@ from shared.records.networks import Network
 from shared.text.trunks import normal_trunk
 
 ETHERNET_MTU = 1500
+# Warnings of an address that the tenant could not request here: one that the source has allowed,
+# and one from a private network, which nobody has checked.
+RESTRICTED, UNCHECKED = "address_restricted", "address_unchecked"
 
 
 class NicPlan:
@@ -47,7 +51,8 @@ class NicPlan:
         nic = replace(nic, network=networks.get(was.network, was.network), address=None)
         nic = replace(nic, virtual_ips=was.virtual_ips)
         network = usable(self._records, Network, nic.network, self._vm.tenant)
-        if was.ovn and network and not network.ovn and was.network not in networks:
+        is_shared = not network.ovn if network else self._is_configured(nic.network)
+        if was.ovn and is_shared and was.network not in networks:
             why = (
                 f"network {was.network!r} is the tenant's own at the source, but others can use "
                 f"it here: create an overlay network, or confirm with --network {was.network}="
@@ -57,7 +62,10 @@ class NicPlan:
         assigned = {bare_address(port.address) for port in self._found.ports if port.address}
         reported = [a for a in self._found.addresses if a not in assigned and "%" not in a]
         olds = [bare_address(was.address)] if was.address else reported
-        kept = next((old for old in olds if self._port(replace(nic, address=old)).address), None)
+        # Only on a bridge has the source checked what its tenant has chosen.
+        is_checked = not (was.ovn or was.nat)
+        allowed = olds if is_checked and was.address else self._unrestricted(nic, olds)
+        kept = next((ip for ip in allowed if self._port(replace(nic, address=ip)).address), None)
         port = self._port(replace(nic, address=kept))
         nic = replace(nic, address=port.address and bare_address(port.address))
         free = free_virtual_ips(self._records, self._vm.tenant, port, was.virtual_ips, self._ports)
@@ -66,6 +74,12 @@ class NicPlan:
         if nic.network != was.network:
             self.changes.append(f"NIC {nic.mac} moves from network {was.network} to {nic.network}")
         told = [*self._addresses(was, port, olds, kept), *self._filters(nic, was, port)]
+        for fault in restricted_addresses(self._records, self._vm.tenant, nic):
+            what = "MAC" if fault.pointer == "/mac" else f"address {nic.address}"
+            why = f"only a cluster-wide operator may give a NIC in {nic.network} its {what}"
+            told.append(
+                (RESTRICTED if is_checked else UNCHECKED, f"{why}: another machine may have it")
+            )
         collides = bool(was.address) and any(code == "address_in_use" for code, _ in told)
         if lost := [ip for ip in was.virtual_ips if ip not in free]:
             collides = collides or self._is_any_taken(port, lost)
@@ -78,6 +92,16 @@ class NicPlan:
             told.append(("link_down", f"{why} {self._vm.name} {nic.mac} --link up"))
         self.warnings += (ReasonView(code=c, message=f"NIC {nic.mac}: {text}") for c, text in told)
         return nic
+
+    def _is_configured(self, network: str) -> bool:
+        inventories = (node.inventory for node in self._records.nodes() if node.inventory)
+        return any(network in inventory.networks for inventory in inventories)
+
+    def _unrestricted(self, nic: NicSpec, addresses: list[str]) -> Iterator[str]:
+        for address in addresses:
+            asked = replace(nic, mac=None, address=address)
+            if not any(restricted_addresses(self._records, self._vm.tenant, asked)):
+                yield address
 
     def _port(self, nic: NicSpec) -> Port:
         """Return a NIC's port, without an address if it cannot have the one that it asks for."""

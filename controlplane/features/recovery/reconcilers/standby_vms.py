@@ -10,6 +10,7 @@ from controlplane.commands.vm.vms import CreateVm
 from controlplane.features.peers import wire
 from controlplane.features.peers.client import PeerClient
 from controlplane.features.peers.services.plan import ArrivalPlan
+from controlplane.features.peers.services.plan_nics import RESTRICTED, UNCHECKED
 from controlplane.features.recovery.commands.members import BY
 from controlplane.features.recovery.commands.moves import must_leave, next_series
 from controlplane.features.recovery.commands.standby_vms import FollowOriginal, in_known_pools
@@ -27,7 +28,7 @@ from shared.records.identity import Role, Tenant
 from shared.records.peering.peers import Peer
 from shared.records.peering.recovery import RecoveryMember, RecoveryPlan
 
-_ABOUT_ADDRESSES = ("address_changes", "address_in_use", "virtual_ip_lost", "link_down")
+_ABOUT_ADDRESSES = ("address_changes", "address_in_use", "virtual_ip_lost", "link_down", RESTRICTED)
 
 
 class StandbyVms:
@@ -56,6 +57,9 @@ class StandbyVms:
             # A standby VM keeps its name while another VM has the original's new one.
             if faults := [f for f in planned.obstacles if not (standby and f.code == "name_taken")]:
                 raise StateConflict("; ".join(dict.fromkeys(fault.message for fault in faults)))
+            # Unlike in a migration, no operator has seen this VM: its labels put it into the plan.
+            if unchecked := [w.message for w in planned.warnings if w.code == UNCHECKED]:
+                raise StateConflict(f"{'; '.join(unchecked)}: replace that NIC at the source")
             wanted = hypothetical_vm(context, principal, planned.new)
             new = CreateVm(
                 name=found.name,

@@ -5,9 +5,11 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from shared.model import Node
 from shared.parts.attachments import BridgeFacts
 from shared.records.identity import Role
-from tests.worlds.api.tenant_world import make_user, token_of
+from shared.records.networks import Network
+from tests.worlds.api.tenant_world import OVN, make_user, token_of
 from tests.worlds.api.world import SPEC
 from tests.worlds.features.api_restores import Cell
 
@@ -100,3 +102,43 @@ async def test_nodes_address_and_a_physical_mac_are_refused(world, nic, refused)
         answer = await client.post("/api/v1/vms", json=order, headers=headers)
 
     assert (answer.is_success, refused in answer.text) == (not refused, True), answer.text
+
+
+@pytest.mark.parametrize("tenant", ["red", "default"])
+async def test_a_nodes_address_is_never_assigned(world, tenant):
+    async def assigned(name, count):
+        order = {**vm_with(*[None] * count), "name": name}
+        created = await world.call("POST vms", order, **{"x-novacron-tenant": tenant})
+        return [port.address.partition("/")[0] for port in world.vm(created["target"]).ports]
+
+    assert await assigned("app", 2) == ["10.0.4.100", "10.0.4.102"]
+
+    node = world.state.named(Node, "n3")
+    moved = replace(node, inventory=replace(node.inventory, addresses=("10.0.4.103",)))
+    world.state.put(moved, world.state.revision)
+    assert await assigned("db", 2) == [OF_NODE, "10.0.4.104"]
+
+
+@pytest.mark.parametrize(
+    ("path", "body"),
+    [
+        ("vms", {**vm_with(OUTSIDE), "name": "new"}),
+        ("vms/app/nics", {"network": "lan", "address": OUTSIDE}),
+    ],
+)
+async def test_overlay_that_is_deleted_meanwhile_opens_no_bridge(world, path, body):
+    world.join("n4", ovn=OVN)
+    overlay = {"name": "own", "overlay": True, "subnet": RANGE["subnet"]}
+    network = world.state.find(Network, (await world.call("POST networks", overlay, **RED))["id"])
+    world.state.put(replace(network, name="lan"), world.state.revision)
+    await world.call("POST vms", vm_with(), **RED)
+    execute = world.context.execute
+
+    async def after_the_deletion(*arguments, **options):
+        if OUTSIDE in repr(arguments):
+            world.state.remove(Network, network.id)
+        return await execute(*arguments, **options)
+
+    world.context = replace(world.context, execute=after_the_deletion)
+    login = operator_of(world, world.red) | RED
+    assert "outside the range" in str(await world.call(f"POST {path}", body, 422, **login))
