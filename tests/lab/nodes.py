@@ -196,6 +196,9 @@ class LightNode(Struct, frozen=True, kw_only=True):
         self._write_accounts()
         self.set_pool_roots(POOL_ROOTS)
         write_dmidecode(self.directory / "dmidecode")
+        # QEMU's user runs it. A needless chmod would invalidate libvirt's cached capabilities.
+        if QEMU_WRAPPER.stat().st_mode & 0o755 != 0o755:
+            QEMU_WRAPPER.chmod(0o755)
         for place in (NODE_ARTEFACT_DIR, NODE_CONFIG_DIR, NODE_STATE_DIR, runtime.RUNTIME_DIR):
             self._stored(place).mkdir(parents=True)
         os.chown(self._stored(NODE_STATE_DIR), AGENT_UID, AGENT_UID)

@@ -138,7 +138,7 @@ class ArrivalPlan:
     def _new_vm(self, vm: Vm, networks: Mapping[str, str], pools: Mapping[str, str]) -> NewVm:
         state, found = self._context.state, self._found
         replaces = "" if self._old is None else self._old.id
-        nics = NicPlan(RecordView.without(state, Vm, replaces), vm, found, networks)
+        nics = NicPlan(RecordView.without(state, Vm, replaces), vm, found, networks, self._old)
         self.obstacles += nics.faults
         self.changes += nics.changes
         self.warnings += nics.warnings

@@ -29,17 +29,27 @@ from shared.text.trunks import normal_trunk
 
 ETHERNET_MTU = 1500
 # Warnings of an address that the tenant could not request here: one that the source has allowed,
-# and one from a private network, which nobody has checked.
+# and a MAC from a private or unguarded network, which nobody has checked.
 RESTRICTED, UNCHECKED = "address_restricted", "address_unchecked"
 
 
 class NicPlan:
-    """``networks`` maps the source's names to this cluster's."""
+    """``networks`` maps the source's names to this cluster's.
+
+    ``old`` is the same guest's VM here, as a standby or from before it left: it may keep its
+    addresses.
+    """
 
     def __init__(
-        self, records: RecordView, vm: Vm, found: wire.Description, networks: Mapping[str, str]
+        self,
+        records: RecordView,
+        vm: Vm,
+        found: wire.Description,
+        networks: Mapping[str, str],
+        old: Vm | None,
     ) -> None:
         self._records, self._vm, self._found = records, vm, found
+        self._had = () if old is None else ports_of(old.id, old.spec, old.ports)
         self._ports: list[Port] = []
         self.faults: list[FieldError] = []
         self.changes: list[str] = []
@@ -62,9 +72,7 @@ class NicPlan:
         assigned = {bare_address(port.address) for port in self._found.ports if port.address}
         reported = [a for a in self._found.addresses if a not in assigned and "%" not in a]
         olds = [bare_address(was.address)] if was.address else reported
-        # Only on a bridge has the source checked what its tenant has chosen.
-        is_checked = not (was.ovn or was.nat)
-        allowed = olds if is_checked and was.address else self._unrestricted(nic, olds)
+        allowed = (ip for ip in olds if self._may_keep(nic, was, ip))
         kept = next((ip for ip in allowed if self._port(replace(nic, address=ip)).address), None)
         port = self._port(replace(nic, address=kept))
         nic = replace(nic, address=port.address and bare_address(port.address))
@@ -74,12 +82,7 @@ class NicPlan:
         if nic.network != was.network:
             self.changes.append(f"NIC {nic.mac} moves from network {was.network} to {nic.network}")
         told = [*self._addresses(was, port, olds, kept), *self._filters(nic, was, port)]
-        for fault in restricted_addresses(self._records, self._vm.tenant, nic):
-            what = "MAC" if fault.pointer == "/mac" else f"address {nic.address}"
-            why = f"only a cluster-wide operator may give a NIC in {nic.network} its {what}"
-            told.append(
-                (RESTRICTED if is_checked else UNCHECKED, f"{why}: another machine may have it")
-            )
+        told += self._restrictions(nic, was)
         collides = bool(was.address) and any(code == "address_in_use" for code, _ in told)
         if lost := [ip for ip in was.virtual_ips if ip not in free]:
             collides = collides or self._is_any_taken(port, lost)
@@ -97,11 +100,21 @@ class NicPlan:
         inventories = (node.inventory for node in self._records.nodes() if node.inventory)
         return any(network in inventory.networks for inventory in inventories)
 
-    def _unrestricted(self, nic: NicSpec, addresses: list[str]) -> Iterator[str]:
-        for address in addresses:
-            asked = replace(nic, mac=None, address=address)
-            if not any(restricted_addresses(self._records, self._vm.tenant, asked)):
-                yield address
+    def _may_keep(self, nic: NicSpec, was: Port, address: str) -> bool:
+        is_checked = _is_bridged(was) and was.address is not None
+        return is_checked or not self._restricted(replace(nic, mac=None, address=address))
+
+    def _restrictions(self, nic: NicSpec, was: Port) -> Iterator[tuple[str, str]]:
+        only = f"only a cluster-wide operator may give a NIC in {nic.network} its"
+        for fault in self._restricted(nic):
+            if fault.pointer == "/mac":
+                code = RESTRICTED if _is_bridged(was) and was.guarded else UNCHECKED
+                yield code, f"{only} MAC, which another machine may have"
+            else:
+                yield RESTRICTED, f"{only} address {nic.address}, which another machine may have"
+
+    def _restricted(self, nic: NicSpec) -> list[FieldError]:
+        return list(restricted_addresses(self._records, self._vm.tenant, nic, had=self._had))
 
     def _port(self, nic: NicSpec) -> Port:
         """Return a NIC's port, without an address if it cannot have the one that it asks for."""
@@ -162,3 +175,8 @@ class NicPlan:
             yield "trunk_differs", f"its VLAN tags are {here} here, and {there} at the source"
         if port.ovn and port.ovn.mtu < (was.ovn.mtu if was.ovn else ETHERNET_MTU):
             yield "mtu_lower", f"the MTU is {port.ovn.mtu} here: lower a fixed one in the guest"
+
+
+def _is_bridged(port: Port) -> bool:
+    """Return whether the source has checked the addresses that a tenant has chosen for a port."""
+    return port.ovn is None and port.nat is None

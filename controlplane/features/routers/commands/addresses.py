@@ -42,7 +42,8 @@ def outside_address(
     used = outside_users(transaction, network)
     span = f"network {network.name!r} ({network.first} to {network.last})"
     if wanted is None:
-        free = next((text for text in given_out(network) if IPv4Address(text) not in used), "")
+        unused = (text for text in given_out(network) if IPv4Address(text) not in used)
+        free = next((text for text in unused if not transaction.is_node_address(text)), "")
         if not free:
             message = f"{span} has no free address: delete a floating IP or a router"
             faults.append(FieldError("/address", "no_address", message))
@@ -51,4 +52,6 @@ def outside_address(
         faults.append(FieldError("/address", "not_allowed", f"is not an address of {span}"))
     elif IPv4Address(wanted) in used:
         faults.append(FieldError("/address", "duplicate", "a router or a floating IP has it"))
+    elif transaction.is_node_address(wanted):
+        faults.append(FieldError("/address", "duplicate", "a node has it: choose another"))
     return wanted

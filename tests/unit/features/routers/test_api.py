@@ -213,6 +213,13 @@ async def test_address_is_assigned_once_and_the_range_ends(world: RoutingApiWorl
     assert "no free address" in faults["/address"]
 
 
+async def test_a_nodes_address_is_not_assigned(world: RoutingApiWorld) -> None:
+    world.join("inside", addresses=(FIRST_FREE,))
+    body = {"network": "public", "address": FIRST_FREE}
+    assert "a node has it" in (await world.faults("POST floating-ips", body))["/address"]
+    assert (await floating_ip(world))["address"] != FIRST_FREE
+
+
 async def test_what_a_floating_ip_needs_cannot_go(world: RoutingApiWorld) -> None:
     await world.bridged("lan")
     await world.create("a", "app")

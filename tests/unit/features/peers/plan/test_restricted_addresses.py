@@ -7,8 +7,11 @@ from types import SimpleNamespace
 import pytest
 from msgspec.structs import replace
 
+from controlplane.commands.record_view import RecordView
+from controlplane.features.peers.services.plan_nics import NicPlan
 from controlplane.features.recovery.reconcilers.standby_vms import StandbyVms
 from shared.errors import StateConflict
+from shared.model import Vm
 from shared.records.identity import Tenant
 from shared.records.peering.peers import Peer
 from tests.unit.features.peers.plan.conftest import ADDRESS, MIGRATE, PROD
@@ -35,12 +38,12 @@ async def red(clusters):
     return berlin, rome
 
 
-async def guest(berlin, **nic):
+async def guest(cluster, **nic):
     spec = {"nics": [nic], "disks": [{"name": "root", "size_gib": 10}]}
-    created = await berlin.call("POST vms", new_vm("web-1", **spec), **RED)
-    berlin.run(created["target"], berlin.node_id)
-    vm = berlin.state.vms[created["target"]].record
-    berlin.change(vm, status=replace(vm.status, addresses=(ADDRESS,)))
+    created = await cluster.call("POST vms", new_vm("web-1", **spec), **RED)
+    cluster.run(created["target"], cluster.node_id)
+    vm = cluster.state.vms[created["target"]].record
+    cluster.change(vm, status=replace(vm.status, addresses=(ADDRESS,)))
     return vm
 
 
@@ -62,6 +65,30 @@ async def test_only_an_address_that_the_source_has_allowed_is_kept(red, nic, add
 
     assert plan["spec"]["nics"][0]["address"] == address
     assert warning in [reason["code"] for reason in plan["coded_warnings"]]
+
+
+async def test_mac_from_an_unguarded_bridge_is_unchecked(red):
+    berlin, rome = red
+    await berlin.call("POST networks", {"name": "open", "bridge": "br0", "guarded": False})
+    await guest(berlin, network="open", mac=VENDOR_MAC)
+
+    order = {"vm": "web-1", "networks": {"open": "prod"}}
+    plan = await rome.call(f"{MIGRATE}?dry_run=true", order, **RED)
+
+    assert "address_unchecked" in [reason["code"] for reason in plan["coded_warnings"]]
+
+
+async def test_a_guest_that_returns_keeps_what_it_had_here(red):
+    berlin, rome = red
+    vm = await guest(berlin, network="own", address=ADDRESS, mac=VENDOR_MAC)
+    old = await guest(rome, network="prod", address=ADDRESS, mac=VENDOR_MAC)
+    found = SimpleNamespace(ports=vm.ports, addresses=(), groups={}, domain_uuid=old.domain_uuid)
+    records, arriving = RecordView.without(rome.state, Vm, old.id), replace(vm, tenant=old.tenant)
+
+    plan = NicPlan(records, arriving, found, {"own": "prod"}, old)
+
+    assert plan.nics[0].address == ADDRESS
+    assert not [warning for warning in plan.warnings if warning.code.startswith("address_")]
 
 
 async def test_overlay_nic_needs_consent_for_a_network_of_the_nodes_configuration(red):
