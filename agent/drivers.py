@@ -93,6 +93,7 @@ def open_driver(config: AgentConfig, boot_id: str, clock: Clock, rng: random.Ran
         image_pool=hypervisor.image_pool,
         mounts_file=config.state_dir / "pools.json",
         definition_dir=config.state_dir / "definitions",
+        claim_dir=config.state_dir / "device-claims",
         qemu_tls_dir=hypervisor.qemu_tls_dir,
         networks=config.networks,
         ovn=config.ovn,

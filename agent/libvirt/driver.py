@@ -328,6 +328,7 @@ class LibvirtDriver:
     async def undefine(self, name: str, generation: int, *, keep_log: bool = False) -> None:
         def undefine(connection: libvirt.virConnect) -> None:
             end_helper(connection, name)
+            self._devices.release(name)
             libvirt_domains.undefine(connection, name, generation)
 
         await self._link.act(undefine)

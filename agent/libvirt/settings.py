@@ -33,8 +33,9 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     ``devices`` are addresses of PCI devices by the name that VMs ask for, and ``usb_devices``
     the IDs or ports of USB devices, which are looked up below ``usb_root``. ``qemu_dir`` has a
     directory for each running domain. ``mounts_file`` remembers which pools are mounted, and
-    ``definition_dir`` has copies of the definitions of adopted domains. ``pools`` are only those of
-    the configuration; ``pools_file`` stores those of the control plane.
+    ``definition_dir`` has copies of the definitions of adopted domains, and ``claim_dir`` the
+    devices of domains that are being redefined. ``pools`` are only those of the configuration;
+    ``pools_file`` stores those of the control plane.
     """
 
     uri: str = "qemu:///system"
@@ -55,6 +56,7 @@ class LibvirtSettings(Struct, frozen=True, kw_only=True):
     image_dir: Path = _LIBVIRT_DIR / "novacron-images"
     mounts_file: Path | None = None
     definition_dir: Path | None = None
+    claim_dir: Path | None = None
     networks: Mapping[str, str] = {}
     network_dir: Path = Path("/sys/class/net")
     ovn: OvnConfig | None = None

@@ -23,6 +23,7 @@ from agent.hypervisor.port import DomainDefinition
 from agent.libvirt.domains.hung import would_block
 from agent.libvirt.domains.internal import guest_domains
 from agent.libvirt.domains.lifecycle import metadata_of
+from agent.libvirt.node.device_claims import DeviceClaims
 from agent.libvirt.removed import DOMAIN, unless_removed
 from agent.libvirt.settings import LibvirtSettings
 from agent.libvirt.xml.domain import parse_xml
@@ -47,11 +48,13 @@ class _Holders(Struct, frozen=True):
     """The domains by the addresses that they name: running and stopped ones.
 
     ``own`` are the addresses in the last definition of the domain that is being defined.
+    ``claimed`` are those of other domains whose redefinition was interrupted.
     """
 
     running: dict[str, str]
     stopped: dict[str, str]
     own: set[str]
+    claimed: dict[str, str]
 
 
 class NodeDevices:
@@ -61,6 +64,7 @@ class NodeDevices:
             name: (*settings.devices.get(name, ()), *settings.usb_devices.get(name, ()))
             for name in sorted({*settings.devices, *settings.usb_devices})
         }
+        self._claims = DeviceClaims(settings.claim_dir)
         self._lock = threading.Lock()
         self._numbers = itertools.count(1)
         # Domains that were defined and have not been started yet, in this order.
@@ -101,13 +105,22 @@ class NodeDevices:
             return
         with self._lock:
             faults, usb = self._scan()
-            chosen = self._choose(definition, faults, _holders(connection, definition.name, usb))
+            holders = _holders(connection, definition.name, usb, self._claims.read())
+            chosen = self._choose(definition, faults, holders)
+            self._claims.put(definition.name, holders.own)
             usable = {} if usb is None else usb.usable
             yield (
                 tuple(address for address in chosen if address not in usable),
                 tuple(usable[address] for address in chosen if address in usable),
             )
             self._to_start[definition.name] = next(self._numbers)
+            self._claims.drop(definition.name)
+
+    def release(self, name: str) -> None:
+        """Drop the claim of a domain that is about to be removed from the node."""
+        if self._addresses:
+            with self._lock:
+                self._claims.drop(name)
 
     def started(self, name: str) -> None:
         """Note that a domain was started, or has failed to: from now on its state tells."""
@@ -121,6 +134,11 @@ class NodeDevices:
             wanted[device.name] += device.amount // DEVICE
         disks = disk_controllers(self._settings.pci_dir)
         taken = {
+            **{
+                address: _is_claimed(holder, self._claims)
+                for address, holder in holders.claimed.items()
+                if address in disks - holders.own
+            },
             **{
                 address: _is_kept(holder)
                 for address, holder in holders.stopped.items()
@@ -171,11 +189,14 @@ class NodeDevices:
         return self._to_start.get(holder, 0), address not in holders.own, bool(holder)
 
 
-def _holders(connection: libvirt.virConnect, name: str, usb: UsbScan | None) -> _Holders:
+def _holders(
+    connection: libvirt.virConnect, name: str, usb: UsbScan | None, claims: dict[str, list[str]]
+) -> _Holders:
     """Return which devices the domain of the given name has, and which the others have."""
-    holders = _Holders({}, {}, set())
+    holders = _Holders({}, {}, set(), {})
     for domain in guest_domains(connection):
         with unless_removed(DOMAIN):
+            claims.pop(domain.name(), None)
             if domain.name() == name:
                 holders.own.update(() if would_block(domain) else _addresses(domain, usb))
                 continue
@@ -187,6 +208,8 @@ def _holders(connection: libvirt.virConnect, name: str, usb: UsbScan | None) -> 
                 )
             found = holders.running if domain.isActive() else holders.stopped
             found.update(dict.fromkeys(_addresses(domain, usb), domain.name()))
+    holders.own.update(claims.pop(name, ()))
+    holders.claimed.update((each, holder) for holder, own in claims.items() for each in own)
     return holders
 
 
@@ -211,6 +234,13 @@ def _reasons(addresses: Iterable[str], taken: Mapping[str, str]) -> str:
 
 def _is_kept(name: str) -> str:
     return f"it has the data of the stopped domain {name!r}, until that is deleted or migrated"
+
+
+def _is_claimed(name: str, claims: DeviceClaims) -> str:
+    return (
+        f"it has the data of domain {name!r}, whose start has failed; if that VM has left this "
+        f"node, delete {claims.directory}/{name}"
+    )
 
 
 def _is_held(name: str) -> str:

@@ -70,17 +70,22 @@ class Node:
     def __init__(self, root: Path) -> None:
         for group, address in enumerate(GPUS):
             add_device(root, address, group=group, driver="nvidia")
-        settings = LibvirtSettings(devices={"gpu": GPUS}, pci_dir=root / "devices")
-        self.devices, self.connection = NodeDevices(settings), Connection()
+        self.settings = LibvirtSettings(
+            devices={"gpu": GPUS}, pci_dir=root / "devices", claim_dir=root / "claims"
+        )
+        self.devices, self.connection = NodeDevices(self.settings), Connection()
         self._connection: Any = self.connection
 
-    def define(self, name: str, *devices: DeviceSpec) -> tuple[str, ...]:
+    def define(self, name: str, *devices: DeviceSpec, crashes: bool = False) -> tuple[str, ...]:
         spec = VmSpec(vcpus=1, memory_mib=64, devices=devices)
         definition = DomainDefinition(
             vm_id=name, name=name, uuid=domain_uuid(name), title="", tenant="", generation=1,
             spec=spec,
         )  # fmt: skip
         with self.devices.given(self._connection, definition) as (addresses, _):
+            self.connection.domains.pop(name, None)
+            if crashes:
+                raise SystemExit
             self.connection.domains[name] = Domain(self.connection, name, addresses)
         return addresses
 
@@ -150,6 +155,48 @@ def test_a_disk_controller_stays_with_its_vm(tmp_path, own, others, runs, count,
             node.define(VMS[0], wanted)
     else:
         assert node.define(VMS[0], wanted) == outcome
+
+
+def interrupted(root: Path) -> Node:
+    """Return a node whose agent has died between the undefine and the define of the first VM."""
+    node = stopped_with_disks(root, **{VMS[0]: GPUS[1:2]})
+    for _ in range(2):
+        with pytest.raises(SystemExit):
+            node.define(VMS[0], DeviceSpec(name="gpu"), crashes=True)
+        node.devices = NodeDevices(node.settings)
+    return node
+
+
+def test_a_disk_stays_with_a_vm_whose_redefinition_was_interrupted(tmp_path: Path) -> None:
+    node = interrupted(tmp_path)
+
+    with pytest.raises(HypervisorError, match=f"whose start has failed.*claims/{VMS[0]}"):
+        node.define(VMS[1], DeviceSpec(name="gpu", amount=3000))
+    assert node.define(VMS[0], DeviceSpec(name="gpu")) == GPUS[1:2]
+    assert not list((tmp_path / "claims").iterdir())
+
+
+def test_removal_ends_the_claim_of_an_interrupted_redefinition(tmp_path: Path) -> None:
+    node = interrupted(tmp_path)
+
+    node.devices.release(VMS[0])
+
+    assert node.define(VMS[1], DeviceSpec(name="gpu", amount=3000)) == GPUS
+
+
+def test_a_definition_counts_rather_than_a_claim_that_a_crash_has_left(tmp_path: Path) -> None:
+    node = interrupted(tmp_path)
+    node.connection.domains[VMS[0]] = Domain(node.connection, VMS[0], GPUS[:1])
+
+    assert node.define(VMS[1], DeviceSpec(name="gpu", amount=2000)) == GPUS[1:]
+
+
+def test_no_device_is_given_while_claims_are_unreadable(tmp_path: Path) -> None:
+    node = stopped_with_disks(tmp_path)
+    (tmp_path / "claims").touch()
+
+    with pytest.raises(HypervisorError, match="records the devices of VMs"):
+        node.define(VMS[0], DeviceSpec(name="gpu"))
 
 
 def test_a_failed_disk_is_not_silently_replaced(tmp_path: Path) -> None:
