@@ -239,6 +239,10 @@ class RecordView:
         """Yield every node, with this transaction's changes, in no order."""
         return self.all_of(Node)
 
+    def configures(self, network: str) -> bool:
+        """Return whether the configuration of any node has a network of that name."""
+        return any(node.inventory and network in node.inventory.networks for node in self.nodes())
+
     def vms_on(self, node_id: str) -> Iterator[Vm]:
         """Yield the VMs that a node may have anything of, with this transaction's changes."""
         for vm in self._changed(Vm):

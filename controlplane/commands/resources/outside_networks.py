@@ -92,8 +92,7 @@ def uplink_faults(nodes: list[Node], name: str) -> Iterator[FieldError]:
 
 def _name_faults(transaction: Transaction, name: str) -> Iterator[FieldError]:
     """Yield a fault for the name of a network that only the nodes' configuration has."""
-    is_configured = any(n.inventory and name in n.inventory.networks for n in transaction.nodes())
-    is_used = is_configured or any(transaction.vms_in_network(name))
+    is_used = transaction.configures(name) or any(transaction.vms_in_network(name))
     if is_used and transaction.by_name(Network, name) is None:
         message = "is a network in the nodes' configuration: choose another name"
         yield FieldError("/name", "in_use", message)

@@ -189,11 +189,7 @@ def _check_name_free(transaction: Transaction, tenant: str, name: str) -> None:
 
     The name of a network that is for other tenants is free: a refusal would reveal it.
     """
-    inventories = (node.inventory for node in transaction.nodes() if node.inventory is not None)
-    is_configured = transaction.by_name(Network, name) is None and any(
-        name in inventory.networks for inventory in inventories
-    )
-    if is_configured:
+    if transaction.by_name(Network, name) is None and transaction.configures(name):
         raise NameTaken(f"the name {name!r} is taken by a network in the nodes' configuration")
     if usable(transaction, Network, name, tenant) is not None:
         raise NameTaken(f"the name {name!r} is taken by another network")

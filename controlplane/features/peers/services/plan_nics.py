@@ -61,7 +61,7 @@ class NicPlan:
         nic = replace(nic, network=networks.get(was.network, was.network), address=None)
         nic = replace(nic, virtual_ips=was.virtual_ips)
         network = usable(self._records, Network, nic.network, self._vm.tenant)
-        is_shared = not network.ovn if network else self._is_configured(nic.network)
+        is_shared = not network.ovn if network else self._records.configures(nic.network)
         if was.ovn and is_shared and was.network not in networks:
             why = (
                 f"network {was.network!r} is the tenant's own at the source, but others can use "
@@ -74,7 +74,7 @@ class NicPlan:
         olds = [bare_address(was.address)] if was.address else reported
         allowed = (ip for ip in olds if self._may_keep(nic, was, ip))
         kept = next((ip for ip in allowed if self._port(replace(nic, address=ip)).address), None)
-        port = self._port(replace(nic, address=kept))
+        port = self._port(replace(nic, address=kept or self._earlier_address(nic)))
         nic = replace(nic, address=port.address and bare_address(port.address))
         free = free_virtual_ips(self._records, self._vm.tenant, port, was.virtual_ips, self._ports)
         nic, port = replace(nic, virtual_ips=free), replace(port, virtual_ips=free)
@@ -96,9 +96,13 @@ class NicPlan:
         self.warnings += (ReasonView(code=c, message=f"NIC {nic.mac}: {text}") for c, text in told)
         return nic
 
-    def _is_configured(self, network: str) -> bool:
-        inventories = (node.inventory for node in self._records.nodes() if node.inventory)
-        return any(network in inventory.networks for inventory in inventories)
+    def _earlier_address(self, nic: NicSpec) -> str | None:
+        """Return the address that a NIC has had here, if it can have that again."""
+        for port in self._had:
+            if port.address and (port.mac, port.network) == (nic.mac, nic.network):
+                address = bare_address(port.address)
+                return address if self._port(replace(nic, address=address)).address else None
+        return None
 
     def _may_keep(self, nic: NicSpec, was: Port, address: str) -> bool:
         is_checked = _is_bridged(was) and was.address is not None

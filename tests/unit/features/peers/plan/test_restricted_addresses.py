@@ -91,6 +91,22 @@ async def test_a_guest_that_returns_keeps_what_it_had_here(red):
     assert not [warning for warning in plan.warnings if warning.code.startswith("address_")]
 
 
+async def test_a_standby_keeps_the_address_that_has_replaced_the_originals(red):
+    berlin, rome = red
+    vm = await guest(berlin, network="own", address=ADDRESS)
+    old = await guest(rome, network="prod", address="10.0.4.150", mac=vm.ports[0].mac)
+    found = SimpleNamespace(ports=vm.ports, addresses=(), groups={}, domain_uuid=old.domain_uuid)
+    nics = (replace(vm.spec.nics[0], mac=vm.ports[0].mac),)
+    arriving = replace(vm, tenant=old.tenant, spec=replace(vm.spec, nics=nics))
+
+    plan = NicPlan(
+        RecordView.without(rome.state, Vm, old.id), arriving, found, {"own": "prod"}, old
+    )
+
+    assert plan.nics[0].address == "10.0.4.150"
+    assert "address_changes" in [warning.code for warning in plan.warnings]
+
+
 async def test_overlay_nic_needs_consent_for_a_network_of_the_nodes_configuration(red):
     berlin, rome = red
     rome.report(networks=("own",))
