@@ -15,7 +15,6 @@ from controlplane.cli.vm.state import node_of
 from sdk.views.cluster import ClusterView
 from tests.lab.cluster import LabPlan
 from tests.lab.faults import disaster
-from tests.lab.layout import LabError
 from tests.lab.novacron import Novacron
 from tests.lab.scenarios.migration_cell import MigrationCell, complaints, speaking_vm
 
@@ -82,13 +81,7 @@ def moved(cell: MigrationCell) -> str:
     ended = api.wait(api.act("moves", "migrate"))
     assert ended.state == "succeeded", ended
     vm = api.vm("moves")
-    try:
-        cell.speaks(vm)
-    except LabError as silent:
-        # QEMU may spoil an emulated guest as it moves (see PULSE_S): not what is on trial here.
-        print(f"\nQEMU spoilt {vm.name}: {silent}")
-        assert api.wait(api.act("moves", "reset")).state == "succeeded"
-        cell.speaks(vm)
+    cell.speaks(vm)
     return node_of(vm)
 
 

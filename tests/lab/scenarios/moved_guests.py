@@ -7,7 +7,7 @@ from collections.abc import Iterable
 
 from tests.lab.novacron import NOVACRON, Novacron
 from tests.lab.observers.pulses import PulseWitness
-from tests.lab.scenarios.migration_cell import MigrationCell, Spoilt, complaints
+from tests.lab.scenarios.migration_cell import MigrationCell, complaints
 
 COMMAND_LIMIT_S = 180.0
 
@@ -16,18 +16,12 @@ def rest_and_judge(
     cell: MigrationCell, witness: PulseWitness, since: float, names: Iterable[str]
 ) -> None:
     """Hold that every guest lives on, never ran twice, and that nothing is left over."""
-    try:
-        cell.rest(*names)
-    except Spoilt as spoilt:
-        print(f"\nQEMU spoilt a guest: {spoilt}")
+    cell.rest(*names)
     for vm in cell.trial.vms().values():
         seen = witness.account(vm.id)
-        if said := seen.last_words(since):
-            print(f"\nQEMU spoilt {vm.name}: {said[0]}")
-        else:
-            began = [pulse for pulse in seen.pulses if pulse.at < since]
-            boots = len({pulse.boot for pulse in began})
-            assert complaints(seen, boots, since) == [], vm.name
+        assert not seen.last_words(since), vm.name
+        boots = {pulse.boot for pulse in seen.pulses if pulse.at < since}
+        assert complaints(seen, len(boots), since) == [], vm.name
 
 
 def novacron(cell: MigrationCell, *words: str) -> str:
