@@ -81,7 +81,7 @@ async def put_seed(hypervisor: Hypervisor, desired: Desired) -> None:
     await hypervisor.put_seed(desired.domain_name, image)
 
 
-async def delete_seed(hypervisor: Hypervisor, desired: Desired, generation: int) -> None:
-    """Delete the seed where no domain is left whose ``undefine`` would delete it."""
-    if desired.seeded:
+async def delete_remains(hypervisor: Hypervisor, desired: Desired, generation: int) -> None:
+    """Delete the seed and the claim on devices, where no domain is left to be undefined."""
+    if desired.seeded or desired.spec.devices:
         await hypervisor.undefine(desired.domain_name, generation, keep_log=True)

@@ -16,7 +16,7 @@ import contextlib
 import logging
 from collections import Counter
 
-from agent.definition import check_ovn, definition_of, delete_seed, put_seed
+from agent.definition import check_ovn, definition_of, delete_remains, put_seed
 from agent.fence import Fence
 from agent.guest.tpm_files import has_tpm
 from agent.hypervisor.port import Hypervisor
@@ -147,7 +147,7 @@ class MigrationDestination:
             and self._cleaned.get(desired.vm_id) != order.generation
         ):
             await delete_copies(self._hypervisor, desired, order)
-            await delete_seed(self._hypervisor, desired, order.generation)
+            await delete_remains(self._hypervisor, desired, order.generation)
             if has_tpm(desired):
                 await self._hypervisor.tpm.delete(desired.domain_uuid)
             self._cleaned[desired.vm_id] = order.generation

@@ -25,7 +25,7 @@ from collections.abc import Awaitable, Callable
 
 from msgspec.structs import replace
 
-from agent.definition import definition_of, delete_seed
+from agent.definition import definition_of, delete_remains
 from agent.fence import Fence, OutgoingMigration
 from agent.files.offers import FileOffers
 from agent.guest.uefi_variables import are_variables_stored, keeps_last_variables
@@ -447,7 +447,7 @@ class Migrations:
             await self._hypervisor.undefine(name, domain.generation, keep_log=True)
         else:
             await self._hypervisor.flush_definitions()
-            await delete_seed(self._hypervisor, desired, order.source_generation)
+            await delete_remains(self._hypervisor, desired, order.source_generation)
         await delete_copies(self._hypervisor, desired, order, self._disks)
         if order.purge:
             await self._hypervisor.delete_console_log(name)

@@ -15,6 +15,7 @@ from shared.errors import HypervisorError, Unavailable
 from shared.journals.migration import EndState, MigrationFigures, MigrationStage
 from shared.messages.protocol import Intent
 from shared.model import Term
+from shared.parts.spec_parts import DeviceSpec
 from shared.runtime.executor import inline
 from shared.text.units import MIB
 from tests.worlds.agent.agent_world import VM
@@ -489,6 +490,18 @@ async def test_a_node_is_left_whole_although_a_later_start_was_prepared_there(
         # Without a domain, the VM may start elsewhere even if its files cannot be deleted.
         assert (report.end is EndState.ABSENT) is settled
         assert (VM in it.one.state.domains) is not settled
+
+
+@pytest.mark.parametrize("devices", [(), (DeviceSpec(name="nvme"),)])
+async def test_a_vm_that_leaves_without_a_domain_gives_up_its_devices(devices) -> None:
+    async with pair() as it:
+        it.one.state.guest_powers_off(VM)
+        await it.one.driver.undefine(VM, OLD)
+        it.one.hooks.acts.clear()
+        it.spec = replace(it.spec, devices=devices)
+        report = await it.report_after(SOURCE, MigrationStage.FINALIZE, operation="", copied=())
+        assert report.settled
+        assert ("undefine" in it.one.hooks.acts) is bool(devices)
 
 
 async def test_a_guest_of_an_earlier_start_that_cannot_be_stopped_is_not_taken_for_gone() -> None:
