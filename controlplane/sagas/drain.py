@@ -344,7 +344,8 @@ def action_when_stopped(
         return DrainAction(DrainActionKind.WAIT, "its disks are in use") if is_busy else None
     if local:
         return _action_with_local_disk(vm, local[0], now)
-    if not vm.spec.disks:
+    # A device may be a disk, so its VM leaves only for a node with an interchangeable one.
+    if not vm.spec.disks and not vm.spec.devices:
         return DrainAction(DrainActionKind.RELEASE)
     loads = planner.remove(vm)
     new_node = planner.place(ruled(vm, move_request(vm, node))).node

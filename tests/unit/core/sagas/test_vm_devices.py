@@ -9,6 +9,7 @@ from agent.hypervisor.port import DomainDefinition
 from agent.simulated.driver import SimulatedDriver, simulated_facts
 from agent.simulated.node import SimulatedNodeState
 from controlplane.sagas.drain import DrainActionKind, action_when_stopped
+from controlplane.scheduler.planner import Planner
 from controlplane.scheduler.request import SchedulerSettings
 from controlplane.scheduler.snapshot import build_snapshot
 from shared.derived.states import VmAction
@@ -83,11 +84,12 @@ def test_a_drain_names_the_device_of_a_running_vm(disks: tuple[DiskSpec, ...], s
     node = replace(world.node(), inventory=able)
     vm_id = world.running(devices=(DeviceSpec(name="gpu"),), disks=disks)
 
-    def planned() -> tuple[DrainActionKind, str]:
+    def planned(*devices: DeviceFacts) -> tuple[DrainActionKind, str]:
         vm = world.vm(vm_id)
-        snapshot = build_snapshot([node], [vm], SchedulerSettings())
+        other = replace(node, id="node-other", name="n2", inventory=replace(able, devices=devices))
+        snapshot = build_snapshot([node, other], [vm], SchedulerSettings())
         found = action_when_stopped(
-            replace(node, id=world.node_id), vm, snapshot, world.clock.now()
+            replace(node, id=world.node_id), vm, Planner(snapshot), world.clock.now()
         )
         assert found is not None, "it cannot migrate"
         return found.kind, found.reason
@@ -98,7 +100,8 @@ def test_a_drain_names_the_device_of_a_running_vm(disks: tuple[DiskSpec, ...], s
     assert says in reason
     world.act(vm_id, VmAction.STOP)
     world.report(vm_id, ObservedPower.STOPPED)
-    assert planned()[0] is (DrainActionKind.STAY if disks else DrainActionKind.RELEASE)
+    assert planned()[0] is DrainActionKind.STAY
+    assert planned(*GPUS)[0] is (DrainActionKind.STAY if disks else DrainActionKind.RELEASE)
 
 
 async def test_a_vm_in_huge_pages_takes_those_and_only_its_overhead(world: World) -> None:
