@@ -3,7 +3,7 @@
 Without ``--long`` the tests marked ``long`` are left out; with it, only they run. The same goes for
 ``--machines``. A shard is chosen by a hash of each test's name, so that it stays the same whatever
 else is added. The resume file lists the tests that passed, one a line; a later run with the same
-file leaves them out.
+file leaves them out, except for the earlier steps of an unfinished story.
 
 With ``-n 2`` each worker has a slot for labs of its own, and the process that started them writes
 the resume file. `./dev test` runs whole suites with its own runner instead (`tests/suite`).
@@ -132,17 +132,35 @@ def _on_virtual_clock(test: Callable[..., Any]) -> Callable[..., None]:
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     wanted = {mark: bool(config.getoption(mark)) for mark in ("long", "machines", "account")}
     shard: tuple[int, int] | None = config.getoption("shard")
-    done = _done(config)
-    chosen: list[pytest.Item] = []
-    left: list[pytest.Item] = []
-    for item in items:
-        fits = wanted == {mark: item.get_closest_marker(mark) is not None for mark in wanted}
-        fits = fits and item.nodeid not in done
-        fits = fits and (shard is None or _part(item.nodeid, shard[1]) == shard[0])
-        (chosen if fits else left).append(item)
-    if left:
+    fitting = [
+        item
+        for item in items
+        if wanted == {mark: item.get_closest_marker(mark) is not None for mark in wanted}
+        and (shard is None or _part(item.nodeid, shard[1]) == shard[0])
+    ]
+    chosen = _still_to_run(fitting, _done(config))
+    if left := [item for item in items if item not in chosen]:
         config.hook.pytest_deselected(items=left)
-        items[:] = chosen
+        items[:] = [item for item in items if item in chosen]
+
+
+def _still_to_run(items: list[pytest.Item], done: frozenset[str]) -> set[pytest.Item]:
+    """Return the tests that have not passed, and the passed ones that these may build on.
+
+    Those come earlier, and share a fixture of the module. Cases of a parametrized test must not
+    depend on each other, so that a fault matrix resumes where it has stopped.
+    """
+    chosen: set[pytest.Item] = set()
+    needed: set[tuple[Path, str]] = set()
+    for item in reversed(items):
+        fixtures = item._fixtureinfo.name2fixturedefs if isinstance(item, pytest.Function) else {}
+        shared = {
+            (item.path, name) for name, defs in fixtures.items() if defs[-1].scope == "module"
+        }
+        if item.nodeid not in done or (shared & needed and not hasattr(item, "callspec")):
+            chosen.add(item)
+            needed |= shared
+    return chosen
 
 
 def pytest_collection_finish() -> None:
@@ -164,12 +182,18 @@ def logging_as_it_was() -> Iterator[None]:
 
 
 class _Passed:
-    """Appends each passed test to the resume file at once, so that a killed run counts too."""
+    """Appends each passed test to the resume file at once, so that a killed run counts too.
+
+    A listed test that is repeated and fails gets a second line, which revokes the first.
+    """
+
+    _FAILED = "failed "
 
     def __init__(self, path: Path) -> None:
         self._path = path
         lines = path.read_text().splitlines() if path.exists() else []
-        self.done = frozenset(lines)
+        last = {line.removeprefix(self._FAILED): line for line in lines}
+        self.done = frozenset(test for test, line in last.items() if test == line)
         # Workers' reports come mixed.
         self._passed_calls: set[str] = set()
 
@@ -178,8 +202,13 @@ class _Passed:
         if report.when == "call" and report.passed:
             self._passed_calls.add(report.nodeid)
         if report.when == "teardown" and report.passed and report.nodeid in self._passed_calls:
-            with self._path.open("a") as file:
-                file.write(report.nodeid + "\n")
+            self._append(report.nodeid)
+        if report.failed and report.nodeid in self.done:
+            self._append(self._FAILED + report.nodeid)
+
+    def _append(self, line: str) -> None:
+        with self._path.open("a") as file:
+            file.write(line + "\n")
 
 
 def _shard(text: str) -> tuple[int, int]:

@@ -23,6 +23,33 @@ def test_short(number):
 def test_long():
     pass
 """
+STORY = """\
+import os
+import pytest
+
+FAILS = int(os.environ.get("FAILS", "-1"))
+
+@pytest.fixture(scope="module")
+def steps():
+    return []
+
+def test_first(steps):
+    steps.append(1)
+    assert FAILS != 1
+
+def test_apart():
+    pass
+
+@pytest.mark.parametrize("case", range(2))
+def test_matrix(steps, case):
+    pass
+
+def test_second(steps):
+    assert steps == [1] and FAILS != 2
+
+def test_third(steps):
+    pass
+"""
 
 
 @pytest.fixture
@@ -55,6 +82,15 @@ def test_a_resumed_run_leaves_out_what_passed(suite: Path, tmp_path: Path) -> No
     assert _passed(_run(suite, "-p", "xdist", "-n2", "--resume", record, fails=5)) == 11
     assert _names(_run(suite, "-v", "--resume", record)) == {"test_short[5]"}
     assert _run(suite, "--resume", record).returncode == pytest.ExitCode.NO_TESTS_COLLECTED
+
+
+def test_a_resumed_story_repeats_its_earlier_steps(suite: Path, tmp_path: Path) -> None:
+    suite.write_text(STORY)
+    resume = ("-v", "--resume", str(tmp_path / "passed"))
+    assert _passed(_run(suite, *resume, fails=2)) == 5
+    repeated = _run(suite, *resume, fails=1)
+    assert "1 failed, 1 passed, 4 deselected" in repeated.stdout
+    assert "1 passed, 5 deselected" in _run(suite, *resume).stdout
 
 
 def test_a_module_that_cannot_be_imported_is_an_ordinary_error(suite: Path) -> None:
