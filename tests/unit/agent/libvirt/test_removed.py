@@ -38,7 +38,7 @@ def listed(name, error=None):
     [
         (lambda c: list(list_pools(c)), POOL, ["stays"]),
         (lambda c: [network.name() for network, *_ in read_networks(c)], NETWORK, ["stays"]),
-        (lambda c: _holders(c, "new", None).running, DOMAIN, {}),
+        (lambda c: _holders(c, "new", None, {}).running, DOMAIN, {}),
         (lambda c: _released_on(c, "lan", "br0"), DOMAIN, ""),
     ],
 )
