@@ -129,6 +129,12 @@ def _on_virtual_clock(test: Callable[..., Any]) -> Callable[..., None]:
     return run
 
 
+def pytest_itemcollected(item: pytest.Item) -> None:
+    """Give each of Schemathesis' cases its own id, or one that passes would count for all."""
+    if isinstance(item, pytest.Function) and item.id.params is None and "[" in item.name:
+        item._id = item.id.with_params(item.name.partition("[")[2].removesuffix("]"))
+
+
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     wanted = {mark: bool(config.getoption(mark)) for mark in ("long", "machines", "account")}
     shard: tuple[int, int] | None = config.getoption("shard")
@@ -157,7 +163,7 @@ def _still_to_run(items: list[pytest.Item], done: frozenset[str]) -> set[pytest.
         shared = {
             (item.path, name) for name, defs in fixtures.items() if defs[-1].scope == "module"
         }
-        if item.nodeid not in done or (shared & needed and not hasattr(item, "callspec")):
+        if item.nodeid not in done or (shared & needed and item.id.params is None):
             chosen.add(item)
             needed |= shared
     return chosen

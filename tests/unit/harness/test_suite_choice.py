@@ -50,6 +50,18 @@ def test_second(steps):
 def test_third(steps):
     pass
 """
+OPERATIONS = """\
+import os
+import schemathesis
+
+GET = {"get": {"responses": {"200": {"description": ""}}}}
+INFO = {"title": "", "version": ""}
+DOCUMENT = {"openapi": "3.1.0", "info": INFO, "paths": {"/1": GET, "/2": GET}}
+
+@schemathesis.openapi.from_dict(DOCUMENT).parametrize()
+def test_operation(case):
+    assert case.path != "/" + os.environ.get("FAILS", "")
+"""
 
 
 @pytest.fixture
@@ -91,6 +103,13 @@ def test_a_resumed_story_repeats_its_earlier_steps(suite: Path, tmp_path: Path) 
     repeated = _run(suite, *resume, fails=1)
     assert "1 failed, 1 passed, 4 deselected" in repeated.stdout
     assert "1 passed, 5 deselected" in _run(suite, *resume).stdout
+
+
+def test_each_operation_of_a_schema_is_resumed_by_itself(suite: Path, tmp_path: Path) -> None:
+    suite.write_text(OPERATIONS)
+    resume = ("-p", "schemathesis.pytest.plugin", "--resume", str(tmp_path / "passed"))
+    assert "1 failed, 1 passed" in _run(suite, *resume, fails=2).stdout
+    assert "1 passed, 1 deselected" in _run(suite, *resume).stdout
 
 
 def test_a_module_that_cannot_be_imported_is_an_ordinary_error(suite: Path) -> None:
