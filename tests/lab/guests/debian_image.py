@@ -90,6 +90,12 @@ cloud_final_modules: [write-files-deferred, scripts-vendor, scripts-per-once, sc
 """,
     # There is nothing to look for: the datasource is known.
     "etc/cloud/ds-identify.cfg": "policy: enabled\n",
+    # On a busy machine, udev needs more than systemd's 90 s to find the serial port for its login.
+    "etc/systemd/system.conf.d/lab.conf": """\
+[Manager]
+DefaultDeviceTimeoutSec=20min
+DefaultTimeoutStartSec=20min
+""",
     "etc/modprobe.d/lab.conf": "blacklist kvm_amd\nblacklist kvm_intel\nblacklist serio_raw\n",
 }
 _MASKED = (
