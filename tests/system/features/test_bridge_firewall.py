@@ -52,7 +52,8 @@ WEB = {4: f"{GUEST_SUBNET}.77", 6: "2001:db8::77"}
 OUTSIDE = {4: OUTSIDE_ADDRESS, 6: "2001:db8::2"}
 BYSTANDERS = {"n1": f"{GUEST_SUBNET}.78", "n2": f"{GUEST_SUBNET}.79"}
 ECHO, CLOSED, FIRST_IDLE = 80, 22, 8000
-LIST_RULES = "iptables -S && ip6tables -S && ebtables -t nat -L"
+# `ebtables -L` would make libvirt's changes fail: see docs/known-faults.md.
+LIST_RULES = "iptables -S && ip6tables -S && ebtables-save -t nat"
 TEMPORARY_CHAIN = re.compile(r"[FH][JP]-vnet|libvirt-[JP]-vnet")
 QUIETLY = ">/dev/null 2>&1 &"
 KEEPALIVED = "/usr/sbin/keepalived"
