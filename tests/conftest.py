@@ -1,9 +1,10 @@
 """Chooses and cuts the suites: ``--long``, ``--machines``, ``--shard i/n`` and ``--resume FILE``.
 
 Without ``--long`` the tests marked ``long`` are left out; with it, only they run. The same goes for
-``--machines``. A shard is chosen by a hash of each test's name, so that it stays the same whatever
-else is added. The resume file lists the tests that passed, one a line; a later run with the same
-file leaves them out, except for the earlier steps of an unfinished story.
+``--machines``. A shard is chosen by a hash of each test's name, or of its module's for the steps of
+a story, so that it stays the same whatever else is added. The resume file lists the tests that
+passed, one a line; a later run with the same file leaves them out. Both keep the earlier steps that
+a chosen test may build on.
 
 With ``-n 2`` each worker has a slot for labs of its own, and the process that started them writes
 the resume file. `./dev test` runs whole suites with its own runner instead (`tests/suite`).
@@ -142,16 +143,16 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
         item
         for item in items
         if wanted == {mark: item.get_closest_marker(mark) is not None for mark in wanted}
-        and (shard is None or _part(item.nodeid, shard[1]) == shard[0])
     ]
-    chosen = _still_to_run(fitting, _done(config))
+    elsewhere = {item.nodeid for item in fitting if shard and _part(item, shard[1]) != shard[0]}
+    chosen = _still_to_run(fitting, _done(config) | elsewhere)
     if left := [item for item in items if item not in chosen]:
         config.hook.pytest_deselected(items=left)
         items[:] = [item for item in items if item in chosen]
 
 
 def _still_to_run(items: list[pytest.Item], done: frozenset[str]) -> set[pytest.Item]:
-    """Return the tests that have not passed, and the passed ones that these may build on.
+    """Return the tests that are not done, and the done ones that these may build on.
 
     Those come earlier, and share a fixture of the module. Cases of a parametrized test must not
     depend on each other, so that a fault matrix resumes where it has stopped.
@@ -159,14 +160,16 @@ def _still_to_run(items: list[pytest.Item], done: frozenset[str]) -> set[pytest.
     chosen: set[pytest.Item] = set()
     needed: set[tuple[Path, str]] = set()
     for item in reversed(items):
-        fixtures = item._fixtureinfo.name2fixturedefs if isinstance(item, pytest.Function) else {}
-        shared = {
-            (item.path, name) for name, defs in fixtures.items() if defs[-1].scope == "module"
-        }
+        shared = _module_fixtures(item)
         if item.nodeid not in done or (shared & needed and item.id.params is None):
             chosen.add(item)
             needed |= shared
     return chosen
+
+
+def _module_fixtures(item: pytest.Item) -> set[tuple[Path, str]]:
+    fixtures = item._fixtureinfo.name2fixturedefs if isinstance(item, pytest.Function) else {}
+    return {(item.path, name) for name, defs in fixtures.items() if defs[-1].scope == "module"}
 
 
 def pytest_collection_finish() -> None:
@@ -225,5 +228,7 @@ def _shard(text: str) -> tuple[int, int]:
     return int(first), int(second)
 
 
-def _part(nodeid: str, parts: int) -> int:
-    return int.from_bytes(hashlib.sha256(nodeid.encode()).digest()[:8], "big") % parts + 1
+def _part(item: pytest.Item, parts: int) -> int:
+    is_step = item.id.params is None and _module_fixtures(item)
+    name = item.nodeid.partition("::")[0] if is_step else item.nodeid
+    return int.from_bytes(hashlib.sha256(name.encode()).digest()[:8], "big") % parts + 1

@@ -82,6 +82,14 @@ def test_shards_are_disjoint_and_leave_nothing_out(suite: Path) -> None:
     assert len(set().union(*names)) == 12
 
 
+def test_a_shard_runs_no_test_without_the_steps_before_it(suite: Path) -> None:
+    suite.write_text(STORY)
+    parts = [_names(_run(suite, "-v", "--shard", f"{i}/2")) for i in (1, 2)]
+    assert len(set().union(*parts)) == 6
+    assert sum({"test_first", "test_second", "test_third"} <= part for part in parts) == 1
+    assert all("test_first" in part for part in parts if part - {"test_apart"})
+
+
 @pytest.mark.parametrize("shard", ["0/3", "4/3", "1", "a/b"])
 def test_a_shard_that_does_not_exist_is_refused(suite: Path, shard: str) -> None:
     outcome = _run(suite, "--shard", shard)
