@@ -37,14 +37,16 @@ def tenant_key(records: RecordView, tenant: str) -> TenantKey | None:
 def key_for_new_disk(transaction: Transaction, tenant: str) -> str:
     """Return the id of a tenant's key; empty if it has none. Raises StateConflict."""
     key = tenant_key(transaction, tenant)
-    if key is not None and key.destruction is not None:
+    if key is None:
+        return ""
+    if key.destruction is not None:
         raise StateConflict(
             "the tenant's key is scheduled for destruction, so no disk can be created: cancel "
             "that first (novacron tenant key restore)"
         )
     if why := backup_hold(transaction, tenant):
         raise StateConflict(why)
-    return "" if key is None else key.id
+    return key.id
 
 
 def last_key_number(records: RecordView) -> int:
